@@ -1,5 +1,6 @@
 //! Starts the node processes and the external bank, and applies faults to them.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
@@ -9,7 +10,7 @@ use std::time::Duration;
 use greenroom::remote::{Node, ReconnectingRef, TestCa};
 use greenroom::saga::IdempotencyTable;
 use greenroom::{ActorRef, System};
-use greenroom_launcher::{Net, ProcessCluster};
+use greenroom_launcher::ProcessCluster;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -17,14 +18,20 @@ use crate::backend::{CONFIG_FILE, SharedConfig};
 use crate::bank::{Bank, BankMode, BankMsg};
 use crate::fault::{Fault, FaultAction, FaultKind};
 use crate::gateway::{GATEWAY, GatewayCalls as _, GatewayMsg};
+use crate::namespaces::Namespaces;
 use crate::node::{BANK, UPGRADED};
 use crate::status::NodeStatus;
+use crate::throttle::Throttle;
 
-/// Upper bound on startup and recovery time, with headroom for a busy machine.
+/// Upper bound on startup, recovery and shutdown time, with headroom for a busy machine.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Deployment {
     pub nodes: ProcessCluster<NodeStatus>,
+    /// The network of the nodes. Without it, they use the relays of `nodes`.
+    namespaces: Option<Namespaces>,
+    /// The throttle of each slow node.
+    throttles: BTreeMap<usize, Throttle>,
     /// References from the external node to each node's gateway.
     pub gateways: Vec<ReconnectingRef<GatewayMsg>>,
     /// A random number that identifies this run.
@@ -39,46 +46,32 @@ impl Deployment {
     /// Starts the bank and `count` nodes, and waits until the cluster has converged.
     pub async fn start(
         count: usize,
-        net: Net,
+        namespaces: Option<Namespaces>,
         data_dir: Option<PathBuf>,
         config: SharedConfig,
     ) -> Result<Self, Box<dyn Error>> {
-        let mut nodes: ProcessCluster<NodeStatus> = ProcessCluster::new(count, net, data_dir)?;
-        let count_file = nodes.data_dir.join("nodes");
-        if let Ok(stored_count) = fs::read_to_string(&count_file)
-            && stored_count != count.to_string()
-        {
-            return Err(format!(
-                "the data directory belongs to a cluster of {stored_count} nodes: \
-                 pass --nodes {stored_count} or use a different --data directory"
-            )
-            .into());
+        let mut nodes = ProcessCluster::new(count).await?;
+        if let Some(data_dir) = data_dir {
+            fs::create_dir_all(&data_dir)?;
+            nodes.data_dir = data_dir;
         }
-
-        fs::write(count_file, count.to_string())?;
+        record_node_count(&nodes.data_dir, count)?;
         write_secret(&nodes.data_dir.join(CONFIG_FILE), &config.toml)?;
 
         let ca = TestCa::new()?;
+        let external_address = match &namespaces {
+            Some(namespaces) => namespaces.address(count),
+            None => "127.0.0.1:0".to_owned(),
+        };
         let (bank_mode, bank_mode_rx) = watch::channel(BankMode::Healthy);
-        let (external_node, bank) = start_external_node(
-            &ca,
-            &config.cluster_name,
-            nodes.external_address(),
-            bank_mode_rx,
-        )
-        .await?;
+        let (external_node, bank) =
+            start_external_node(&ca, &config.cluster_name, external_address, bank_mode_rx).await?;
         let bank_address = external_node.address().to_string();
         fs::write(nodes.data_dir.join(BANK), bank_address)?;
 
         for node in 0..count {
-            let name = &nodes.nodes()[node].name;
-            let issued = ca.issue(name)?;
-            let file = |extension| nodes.data_dir.join(format!("{name}.{extension}"));
-            fs::write(file("certificate"), issued.certificate)?;
-            write_secret(&file("key"), &issued.key)?;
-            fs::write(file("authority"), issued.ca_certificate)?;
-
-            nodes.start_node(node).await?;
+            write_credentials(&ca, &nodes.data_dir, &nodes.nodes()[node].name)?;
+            start_node(&mut nodes, namespaces.as_ref(), node).await?;
         }
 
         nodes
@@ -86,14 +79,20 @@ impl Deployment {
             .await?;
 
         let gateway = |node: usize| {
+            let address = match &namespaces {
+                Some(namespaces) => namespaces.address(node),
+                None => nodes.address(node),
+            };
             ReconnectingRef::new(&external_node, &nodes.nodes()[node].name, GATEWAY)
-                .address(&nodes.address(node))
+                .address(&address)
         };
 
         Ok(Self {
             gateways: (0..count).map(gateway).collect(),
             run_id: external_node.generation().nonce(),
             nodes,
+            namespaces,
+            throttles: BTreeMap::new(),
             bank,
             bank_mode,
             active_faults: Vec::new(),
@@ -111,6 +110,23 @@ impl Deployment {
     /// Returns whether every node sees all members, all log leaders and all shard owners.
     pub fn is_converged(&self) -> bool {
         all_converged(&self.nodes)
+    }
+
+    /// Returns a label for the fault of `node`, or an empty string if there is none to show.
+    pub fn fault_label(&self, node: usize) -> &'static str {
+        if self.nodes.pid(node).is_none() {
+            "down"
+        } else if self.is_active(FaultKind::Pause, Some(node)) {
+            "paused"
+        } else if self.is_active(FaultKind::Isolate, Some(node)) {
+            "isolated"
+        } else {
+            ""
+        }
+    }
+
+    fn is_active(&self, kind: FaultKind, node: Option<usize>) -> bool {
+        self.active_faults.contains(&Fault { kind, node })
     }
 
     /// Injects or clears `fault`.
@@ -150,33 +166,16 @@ impl Deployment {
         Ok(())
     }
 
-    /// Puts each node and the bank into the state that the active faults require.
+    /// Puts the nodes, the network and the bank into the state that the active faults require.
     async fn apply_faults(&mut self) -> Result<(), Box<dyn Error>> {
-        let is_active = |kind, node| self.active_faults.contains(&Fault { kind, node });
-        let nodes = &mut self.nodes;
         for node in 0..self.gateways.len() {
-            let has_fault = |kind| is_active(kind, Some(node));
-            if has_fault(FaultKind::Kill) || is_active(FaultKind::PowerLoss, None) {
-                nodes.kill(node).await?;
-            } else if has_fault(FaultKind::Upgrade) {
-                nodes.shutdown_nodes([node]).await?;
-                let file = format!("{}.{UPGRADED}", nodes.nodes()[node].name);
-                fs::write(nodes.data_dir.join(file), "")?;
-            } else {
-                nodes.start_node(node).await?;
-            }
-
-            // Throttling resumes the process repeatedly, which would end a pause.
-            let is_slow = has_fault(FaultKind::Slow) && !has_fault(FaultKind::Pause);
-            nodes.set_slow(node, is_slow).await;
-            nodes.set_paused(node, has_fault(FaultKind::Pause))?;
-            nodes.set_isolated(node, has_fault(FaultKind::Isolate))?;
-            nodes.set_partitioned_from_next(node, has_fault(FaultKind::Partition))?;
+            self.apply_process_faults(node).await?;
         }
+        self.apply_network_faults()?;
 
-        let bank_mode = if is_active(FaultKind::BankDown, None) {
+        let bank_mode = if self.is_active(FaultKind::BankDown, None) {
             BankMode::Failing
-        } else if is_active(FaultKind::SlowBank, None) {
+        } else if self.is_active(FaultKind::SlowBank, None) {
             BankMode::Slow
         } else {
             BankMode::Healthy
@@ -185,6 +184,138 @@ impl Deployment {
 
         Ok(())
     }
+
+    async fn apply_process_faults(&mut self, node: usize) -> Result<(), Box<dyn Error>> {
+        let has_fault = |kind| self.is_active(kind, Some(node));
+        let is_killed = has_fault(FaultKind::Kill) || self.is_active(FaultKind::PowerLoss, None);
+        let is_upgrading = has_fault(FaultKind::Upgrade);
+        let is_paused = has_fault(FaultKind::Pause);
+        // Throttling resumes the process repeatedly, which would end a pause.
+        let is_slow = has_fault(FaultKind::Slow) && !is_paused;
+
+        if is_killed {
+            self.stop_throttle(node).await;
+            self.nodes.kill(node).await?;
+        } else if is_upgrading {
+            self.shutdown_nodes([node]).await?;
+            let file = format!("{}.{UPGRADED}", self.nodes.nodes()[node].name);
+            fs::write(self.nodes.data_dir.join(file), "")?;
+        } else {
+            start_node(&mut self.nodes, self.namespaces.as_ref(), node).await?;
+        }
+
+        if is_slow && let Some(pid) = self.nodes.pid(node) {
+            self.throttles
+                .entry(node)
+                .or_insert_with(|| Throttle::start(pid));
+        } else {
+            self.stop_throttle(node).await;
+        }
+
+        Ok(self.nodes.set_paused(node, is_paused)?)
+    }
+
+    fn apply_network_faults(&mut self) -> io::Result<()> {
+        let count = self.gateways.len();
+        let has_fault = |kind, node| {
+            self.active_faults.contains(&Fault {
+                kind,
+                node: Some(node),
+            })
+        };
+
+        let is_isolated = |node| has_fault(FaultKind::Isolate, node);
+        let is_partitioned_from_next = |node: usize, peer: usize| {
+            has_fault(FaultKind::Partition, node) && (node + 1) % count == peer
+        };
+        let is_blocked = |from, to| {
+            is_isolated(from)
+                || is_isolated(to)
+                || is_partitioned_from_next(from, to)
+                || is_partitioned_from_next(to, from)
+        };
+
+        match &mut self.namespaces {
+            Some(namespaces) => namespaces.block_links(is_blocked)?,
+            None => self.nodes.block_links(is_blocked),
+        }
+        Ok(())
+    }
+
+    async fn stop_throttle(&mut self, node: usize) {
+        if let Some(throttle) = self.throttles.remove(&node) {
+            throttle.stop().await;
+        }
+    }
+
+    /// Shuts `nodes` down gracefully by closing their stdin, and waits for them to exit
+    /// successfully.
+    pub async fn shutdown_nodes(
+        &mut self,
+        nodes: impl IntoIterator<Item = usize>,
+    ) -> Result<(), Box<dyn Error>> {
+        let mut processes = Vec::new();
+        for node in nodes {
+            self.stop_throttle(node).await;
+            self.nodes.set_paused(node, false)?;
+
+            if let Some(mut process) = self.nodes.take_process(node) {
+                process.stdin = None;
+                processes.push(process);
+            }
+        }
+
+        for mut process in processes {
+            let result = timeout(WAIT_TIMEOUT, process.wait()).await;
+            let exit_status = result.map_err(|_| "timed out waiting for a node to exit")??;
+            if !exit_status.success() {
+                return Err(format!("a node failed during shutdown: {exit_status}").into());
+            }
+        }
+
+        Ok(())
+    }
+}
+
+/// Starts `node` unless it is already running, in its namespace if there are `namespaces`.
+async fn start_node(
+    nodes: &mut ProcessCluster<NodeStatus>,
+    namespaces: Option<&Namespaces>,
+    node: usize,
+) -> Result<(), Box<dyn Error>> {
+    let Some(namespaces) = namespaces else {
+        return nodes.start_node(node).await;
+    };
+
+    let command = namespaces.command(node, &nodes.program);
+    nodes.spawn(command, &namespaces.node_spec(node)).await
+}
+
+/// Stores `count` in `data_dir`. Fails if an earlier run has stored a different count.
+fn record_node_count(data_dir: &Path, count: usize) -> Result<(), Box<dyn Error>> {
+    let count_file = data_dir.join("nodes");
+    if let Ok(stored_count) = fs::read_to_string(&count_file)
+        && stored_count != count.to_string()
+    {
+        return Err(format!(
+            "the data directory belongs to a cluster of {stored_count} nodes: \
+             pass --nodes {stored_count} or use a different --data directory"
+        )
+        .into());
+    }
+
+    Ok(fs::write(count_file, count.to_string())?)
+}
+
+/// Issues a certificate for the node `name`, and writes its TLS files to `data_dir`.
+fn write_credentials(ca: &TestCa, data_dir: &Path, name: &str) -> Result<(), Box<dyn Error>> {
+    let issued = ca.issue(name)?;
+    let file = |extension| data_dir.join(format!("{name}.{extension}"));
+
+    fs::write(file("certificate"), issued.certificate)?;
+    write_secret(&file("key"), &issued.key)?;
+    fs::write(file("authority"), issued.ca_certificate)?;
+    Ok(())
 }
 
 /// Writes `text` to a file that, on Unix, only its owner can read.

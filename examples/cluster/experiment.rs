@@ -117,7 +117,7 @@ impl Experiment {
         fs::write(totals_file, serde_json::to_vec(&totals)?)?;
 
         let all_nodes = 0..self.node_count();
-        self.deployment.nodes.shutdown_nodes(all_nodes).await
+        self.deployment.shutdown_nodes(all_nodes).await
     }
 
     /// Returns the number of nodes in the deployment.
@@ -274,7 +274,7 @@ impl Experiment {
 
         NodeView {
             name: process.name.clone(),
-            fault: process.fault_label().to_owned(),
+            fault: self.deployment.fault_label(node).to_owned(),
             seen_by,
             suspected_by,
             is_leader: self.leader() == Some(node),

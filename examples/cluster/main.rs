@@ -53,6 +53,7 @@ mod fault;
 mod gateway;
 mod inventory;
 mod load;
+mod namespaces;
 mod node;
 mod open_loop;
 mod order;
@@ -60,7 +61,9 @@ mod order;
 mod prometheus;
 mod recovery;
 mod saga;
+mod signal;
 mod status;
+mod throttle;
 mod totals;
 mod wallet;
 
@@ -77,9 +80,11 @@ use clap::builder::NonEmptyStringValueParser;
 use dashboard::{Access, Dashboard};
 use deployment::Deployment;
 use experiment::Experiment;
-use greenroom_launcher::{Net, NodeSpec, wait_for_shutdown_signal};
+use greenroom_launcher::NodeSpec;
 use load::LoadGenerator;
+use namespaces::Namespaces;
 use order::Order;
+use signal::wait_for_shutdown_signal;
 use tokio::time::Instant;
 
 fn parse_node_count(text: &str) -> Result<u8, &'static str> {
@@ -181,12 +186,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     };
 
     let boot_start = Instant::now();
-    let net = if args.netns {
-        Net::with_namespaces(nodes)?
+    let namespaces = if args.netns {
+        Some(Namespaces::create(nodes)?)
     } else {
-        Net::with_relays(nodes).await?
+        None
     };
-    let deployment = Deployment::start(nodes, net, args.data, config).await?;
+    let deployment = Deployment::start(nodes, namespaces, args.data, config).await?;
     let boot_secs = boot_start.elapsed().as_secs_f64();
     println!("cluster of {nodes} nodes converged after {boot_secs:.1} s");
 

@@ -74,7 +74,7 @@ pub async fn run(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
 
 fn configure(spec: &NodeSpec) -> io::Result<ClusterBuilder> {
     let name = spec.name();
-    let listen = spec.listen_address();
+    let listen = &spec.listen_address;
     let config = format!(
         r#"
         [node]

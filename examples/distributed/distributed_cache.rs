@@ -148,7 +148,7 @@ async fn check(nodes: &mut Nodes) -> Result<()> {
     assert_eq!(loads()?, 2);
     println!("after an invalidation, all nodes returned the new price");
 
-    nodes.set_isolated(primary, true)?;
+    nodes.set_isolated(primary, true);
     fs::write(&row, "300")?;
     let unconfirmed = vec![primary_name.clone()];
     let response = nodes.call(other, &Request::Invalidate).await?;
@@ -158,7 +158,7 @@ async fn check(nodes: &mut Nodes) -> Result<()> {
     assert_eq!(stale, Response::Prices(vec![199]));
     println!("{primary_name} was isolated, missed an invalidation and returned the old price");
 
-    nodes.set_isolated(primary, false)?;
+    nodes.set_isolated(primary, false);
     wait_for(nodes, primary, &Request::Get, |response| {
         (response == Response::Prices(vec![300])).then_some(())
     })

@@ -45,7 +45,7 @@ async fn main() -> Result<()> {
     measure(&mut cluster, "skewed load", load, Duration::from_secs(3)).await?;
 
     // The isolated node keeps its share, and the other four choose a new coordinator.
-    cluster.set_isolated(0, true)?;
+    cluster.set_isolated(0, true);
     sleep(SETTLING_TIME).await; // With the next wait, this outlasts the failover.
 
     let title = "the coordinator node-1 is isolated";

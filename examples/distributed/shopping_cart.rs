@@ -101,7 +101,7 @@ async fn run_parent() -> Result<(), Box<dyn Error>> {
     expect(&mut nodes, &[0, 1, 2], Request::ReadLocal, initial).await?;
     println!("all nodes have {initial}");
 
-    nodes.set_isolated(PHONE, true)?;
+    nodes.set_isolated(PHONE, true);
     println!("the phone's node is cut off");
     set(&mut nodes, LAPTOP, &[("bread", 0), ("milk", 2), ("tea", 1)]).await?;
     set(&mut nodes, PHONE, &[("eggs", 6), ("milk", 3)]).await?;
@@ -119,7 +119,7 @@ async fn run_parent() -> Result<(), Box<dyn Error>> {
     }
     println!("  a majority read on the phone's node times out");
 
-    nodes.set_isolated(PHONE, false)?;
+    nodes.set_isolated(PHONE, false);
     let merged = r#"{"eggs": [6], "milk": [2, 3], "tea": [1]}"#;
     expect(&mut nodes, &[0, 1, 2], Request::ReadLocal, merged).await?;
     println!("the partition heals, and all nodes have {merged}");

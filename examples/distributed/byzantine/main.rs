@@ -15,7 +15,7 @@ use std::error::Error;
 use std::fs;
 use std::time::Duration;
 
-use greenroom_launcher::{Net, NodeSpec, ProcessCluster};
+use greenroom_launcher::{NodeSpec, ProcessCluster};
 use node::{Request, corruption_marker};
 use tokio::time::{Instant, sleep};
 
@@ -121,13 +121,12 @@ async fn check() -> Result {
     let start = Instant::now();
     let log = |message: &str| println!("{:6.2} s  {message}", start.elapsed().as_secs_f64());
 
-    let directory = tempfile::tempdir()?;
-    let marker = directory.path().join(corruption_marker("node-4"));
+    let cluster = ProcessCluster::new(NODES).await?;
+    let marker = cluster.data_dir.join(corruption_marker("node-4"));
     fs::write(&marker, "")?;
 
-    let net = Net::with_relays(NODES).await?;
     let mut bank = Bank {
-        cluster: ProcessCluster::new(NODES, net, Some(directory.path().into()))?,
+        cluster,
         expected: BTreeMap::new(),
     };
     bank.start_all().await?;

@@ -106,7 +106,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let mut nodes = Nodes::start(3).await?;
     catch_up(&mut nodes, PARTITIONED).await?;
-    nodes.set_isolated(PARTITIONED, true)?;
+    nodes.set_isolated(PARTITIONED, true);
 
     // The links close asynchronously, so wait until the partitioned node refuses a read.
     let probe = read(Posts, "", Linearizable, SHORT_TIMEOUT);
@@ -122,7 +122,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         check_scenario(&mut nodes, scenario).await?;
     }
 
-    nodes.set_isolated(PARTITIONED, false)?;
+    nodes.set_isolated(PARTITIONED, false);
     let last_key = key(&SCENARIOS[SCENARIOS.len() - 1], Causal);
     let request = read(Posts, &last_key, Eventual, LONG_TIMEOUT);
     call_until(&mut nodes, PARTITIONED, &request, |exists| exists).await?;

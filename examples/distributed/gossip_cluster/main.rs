@@ -76,11 +76,11 @@ async fn check(cluster: &mut ProcessCluster<Members>) -> Result<(), Box<dyn Erro
     log("node-3 was killed and declared down");
 
     let old_generation = generation(cluster, 0, 3);
-    cluster.set_isolated(3, true)?;
+    cluster.set_isolated(3, true);
     wait_until(cluster, |nodes| views_agree(nodes, &connected)).await?;
     log("node-4 was isolated and declared down");
 
-    cluster.set_isolated(3, false)?;
+    cluster.set_isolated(3, false);
     wait_until(cluster, |nodes| {
         views_agree(nodes, &survivors) && generation(nodes, 0, 3) > old_generation
     })

@@ -34,6 +34,42 @@ const NODES: usize = 5;
 /// The time limit for each step, generous enough for a loaded machine.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// A way in which the leader fails.
+#[derive(Clone, Copy, PartialEq)]
+enum Fault {
+    Kill,
+    Pause,
+    Isolate,
+}
+
+impl Fault {
+    async fn inject(
+        self,
+        cluster: &mut ProcessCluster<NodeStatus>,
+        node: usize,
+    ) -> Result<(), Box<dyn Error>> {
+        match self {
+            Self::Kill => cluster.kill(node).await?,
+            Self::Pause => cluster.set_paused(node, true)?,
+            Self::Isolate => cluster.set_isolated(node, true),
+        }
+        Ok(())
+    }
+
+    async fn clear(
+        self,
+        cluster: &mut ProcessCluster<NodeStatus>,
+        node: usize,
+    ) -> Result<(), Box<dyn Error>> {
+        match self {
+            Self::Kill => cluster.start_node(node).await?,
+            Self::Pause => cluster.set_paused(node, false)?,
+            Self::Isolate => cluster.set_isolated(node, false),
+        }
+        Ok(())
+    }
+}
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     if let Some(spec) = NodeSpec::from_env() {
@@ -75,25 +111,29 @@ async fn check(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn E
 /// that the killed process had reported.
 async fn inject_faults(cluster: &mut ProcessCluster<NodeStatus>) -> Result<u64, Box<dyn Error>> {
     let mut acknowledged = 0;
-    for (key, fault) in [('k', "killed"), ('p', "paused"), ('c', "isolated")] {
+    for (fault, verb) in [
+        (Fault::Kill, "killed"),
+        (Fault::Pause, "paused"),
+        (Fault::Isolate, "isolated"),
+    ] {
         let (epoch, old_leader) = wait_for_progress(cluster).await?;
 
         // A kill resets the node's counter, so add its last reported value to the total now.
-        if fault == "killed"
+        if fault == Fault::Kill
             && let Some(status) = cluster.status(old_leader)
         {
             acknowledged += status.acknowledged;
         }
 
-        cluster.toggle_fault(old_leader, key).await?;
+        fault.inject(cluster, old_leader).await?;
         let (new_leader, elapsed) = wait_for_new_leader(cluster, epoch).await?;
         println!(
-            "node-{} was {fault}: node-{} elected after {elapsed:.2} s",
+            "node-{} was {verb}: node-{} elected after {elapsed:.2} s",
             old_leader + 1,
             new_leader + 1
         );
 
-        cluster.toggle_fault(old_leader, key).await?;
+        fault.clear(cluster, old_leader).await?;
     }
 
     Ok(acknowledged)

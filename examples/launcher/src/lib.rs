@@ -14,22 +14,12 @@
     reason = "this crate is not published"
 )]
 
-mod cluster;
-#[cfg(unix)]
-mod job;
-mod namespaces;
-mod net;
-mod node;
-mod node_spec;
-mod relay;
-mod requests;
-mod signal;
+mod child;
+mod parent;
 
-pub use cluster::{NodeHandle, ProcessCluster};
 #[cfg(unix)]
-pub use job::{current_job, kill_self, run_job};
-pub use net::Net;
-pub use node::start_node;
-pub use node_spec::NodeSpec;
-pub use requests::serve_requests;
-pub use signal::{pause_self, wait_for_shutdown_signal};
+pub use child::kill_self;
+pub use child::{
+    NodeSpec, current_job, pause_self, serve_requests, set_process_paused, start_node,
+};
+pub use parent::{NodeHandle, ProcessCluster, run_job};

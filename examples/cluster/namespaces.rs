@@ -5,7 +5,11 @@ use std::io;
 use std::path::Path;
 use std::process;
 
+use greenroom_launcher::NodeSpec;
 use tokio::process::Command;
+
+/// The port on which nodes listen inside their namespaces.
+const PORT: u16 = 7_000;
 
 /// Linux network namespaces connected to one bridge by veth pairs. Creating them requires root and
 /// the `ip` command. A blocked link drops packets silently.
@@ -26,14 +30,14 @@ impl Namespaces {
         };
 
         let bridge = &namespaces.prefix;
-        let address = namespaces.address(count);
+        let address = namespaces.ip_address(count);
         ip(&format!("link add {bridge} type bridge"))?;
         ip(&format!("addr add {address}/24 dev {bridge}"))?;
         ip(&format!("link set {bridge} up"))?;
 
         for host in 0..count {
             let name = namespaces.namespace_name(host);
-            let address = namespaces.address(host);
+            let address = namespaces.ip_address(host);
             ip(&format!("netns add {name}"))?;
             ip(&format!("link add {name} type veth peer eth0 netns {name}"))?;
             ip(&format!("link set {name} master {bridge} up"))?;
@@ -50,9 +54,22 @@ impl Namespaces {
     }
 
     /// Returns the IP address of `host`. The index `count` refers to the root namespace.
-    pub fn address(&self, host: usize) -> String {
+    fn ip_address(&self, host: usize) -> String {
         // Derive the subnet from the pid, so that concurrent runs are unlikely to collide.
         format!("10.77.{}.{}", process::id() % 256, host + 1)
+    }
+
+    /// Returns the address on which `host` listens, and at which all others reach it.
+    pub fn address(&self, host: usize) -> String {
+        format!("{}:{PORT}", self.ip_address(host))
+    }
+
+    pub fn node_spec(&self, node: usize) -> NodeSpec {
+        NodeSpec {
+            index: node,
+            listen_address: self.address(node),
+            peer_addresses: (0..self.count).map(|peer| self.address(peer)).collect(),
+        }
     }
 
     /// Returns a command that runs `program` in the namespace of `host`.
@@ -63,8 +80,18 @@ impl Namespaces {
         command
     }
 
+    /// Blocks the links for which `is_blocked(from, to)` is true, and unblocks the others.
+    pub fn block_links(&mut self, is_blocked: impl Fn(usize, usize) -> bool) -> io::Result<()> {
+        for from in 0..=self.count {
+            for to in 0..self.count {
+                self.set_blocked(from, to, is_blocked(from, to))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Blocks or unblocks packets from `from` to `to`.
-    pub fn set_blocked(&mut self, from: usize, to: usize, is_blocked: bool) -> io::Result<()> {
+    fn set_blocked(&mut self, from: usize, to: usize, is_blocked: bool) -> io::Result<()> {
         let has_changed = if is_blocked {
             self.blocked_links.insert((from, to))
         } else {
@@ -74,7 +101,7 @@ impl Namespaces {
             return Ok(());
         }
 
-        let target = self.address(to);
+        let target = self.ip_address(to);
         let bridge = &self.prefix;
         let device = if from == self.count {
             format!("neigh replace {target} dev {bridge}")
