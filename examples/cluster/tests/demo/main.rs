@@ -19,6 +19,7 @@ use std::sync::{Mutex, PoisonError};
 
 use greenroom_support::programs;
 use tempfile::TempDir;
+use tokio::time::Instant;
 
 /// Serializes the tests, so that a small machine runs only one five-node cluster at a time.
 static SERIAL: Mutex<()> = Mutex::new(());
@@ -83,6 +84,27 @@ fn invalid_order_rows_are_reported_with_line_numbers() {
     }
 
     assert!(!output.status.success());
+}
+
+#[test]
+fn scenario_repeats_for_the_requested_duration() {
+    let _guard = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
+    let start = Instant::now();
+    let output = programs::example("cluster")
+        .args("--headless --nodes 3 --load 1 --seconds 5".split(' '))
+        .output()
+        .expect("run the example");
+    let total_secs = start.elapsed().as_secs_f64();
+    assert!(output.status.success(), "{output:?}");
+
+    // The time until the cluster has converged is not part of the run.
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let (_, rest) = stdout.split_once("converged after ").unwrap();
+    let (boot_secs, _) = rest.split_once(' ').unwrap();
+    let run_secs = total_secs - boot_secs.parse::<f64>().unwrap();
+
+    // The printed time is rounded to a tenth of a second.
+    assert!(run_secs >= 4.9, "the run took {run_secs} s:\n{stdout}");
 }
 
 /// No machine keeps up with the second rate. The invariants show that no refused order has run.
