@@ -1,4 +1,31 @@
 //! The most common items of the enabled features. Import them with `use greenroom::prelude::*;`.
+//!
+//! # Examples
+//!
+//! ```
+//! use greenroom::prelude::*;
+//!
+//! struct Greeter;
+//!
+//! #[actor]
+//! impl Greeter {
+//!     #[message]
+//!     fn greet(&mut self, name: String) -> String {
+//!         format!("Hello, {name}!")
+//!     }
+//! }
+//!
+//! #[tokio::main]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let system = System::new("demo");
+//!     let greeter = system.spawn("greeter", || Greeter).await?;
+//!
+//!     assert_eq!(greeter.greet("Ada".to_owned()).await?, "Hello, Ada!");
+//!
+//!     system.shutdown().await?;
+//!     Ok(())
+//! }
+//! ```
 
 #[doc(no_inline)]
 pub use greenroom_actor::prelude::{

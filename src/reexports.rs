@@ -2,6 +2,19 @@
 //!
 //! Those of the policies and their integrations are in
 //! [`resilience::reexports`](crate::resilience::reexports).
+//!
+//! # Examples
+//!
+//! Forward a stream to an actor without adding `futures` to your own dependencies:
+//!
+//! ```
+//! use greenroom::reexports::futures::{StreamExt, stream};
+//! use greenroom::{ActorRef, SendError};
+//!
+//! async fn send_readings(log: ActorRef<u64>) -> Result<(), SendError<u64>> {
+//!     stream::iter(0..100_u64).map(Ok).forward(log.sink()).await
+//! }
+//! ```
 
 #[cfg(feature = "axum")]
 #[doc(no_inline)]

@@ -552,8 +552,23 @@ pub mod rate_limit {
     };
 }
 
-/// The crates whose types appear in this API, in the versions that it uses.
 pub mod reexports {
+    //! The crates whose types appear in this API, in the versions that it uses.
+    //!
+    //! # Examples
+    //!
+    //! A [`Deadline`](crate::resilience::Deadline) takes the `Instant` of tokio:
+    //!
+    //! ```
+    //! use std::time::Duration;
+    //!
+    //! use greenroom::resilience::Deadline;
+    //! use greenroom::resilience::reexports::tokio::time::Instant;
+    //!
+    //! let received_at = Instant::now();
+    //! let deadline = Deadline::at(received_at + Duration::from_secs(2));
+    //! ```
+
     #[cfg(feature = "tonic")]
     #[doc(no_inline)]
     pub use greenroom_resilience::reexports::bytes;

@@ -2,6 +2,22 @@
 //!
 //! Services need none of this. If you enable the feature `unstable`, require an exact version of
 //! Greenroom, such as `=0.1.0`. The traits whose names end in `Ext` add methods to stable types.
+//!
+//! # Examples
+//!
+//! Import an `Ext` trait to call its methods. This one reads the counters of the gossip protocol
+//! (feature `protocols`):
+//!
+//! ```
+//! # #[cfg(feature = "protocols")] {
+//! use greenroom::membership::{Membership, NotAMember};
+//! use greenroom::unstable::membership::MembershipExt;
+//!
+//! async fn failed_probes(membership: &Membership) -> Result<u64, NotAMember> {
+//!     membership.query(|gossip, _now| gossip.stats().failed_probes).await
+//! }
+//! # }
+//! ```
 
 #[cfg(all(feature = "axum", feature = "cluster"))]
 #[doc(inline)]
