@@ -25,7 +25,7 @@ use rand_core::SeedableRng;
 use tokio::time::Instant;
 
 use super::any_backend::AnyBackend;
-use super::any_state::StateType;
+use super::any_state::{AnyState, StateType};
 use super::bootstrap::{BootstrapResponder, IfMissing, bootstrap};
 use super::damage::Damage;
 use super::entry_loader::EntryLoader;
@@ -88,6 +88,16 @@ struct ReplicaOptions {
     if_missing: IfMissing,
     #[cfg(feature = "testkit")]
     on_apply: Option<ApplyObserver>,
+}
+
+/// The state that a starting replica has read from its journal and its latest snapshot.
+struct RecoveredReplica {
+    state_machine: Box<dyn AnyState>,
+    schedule: SnapshotSchedule,
+    raft: Raft<Bytes>,
+    repair: Repair,
+    /// Whether the election timeout is shorter than before the restart.
+    has_lowered_timeout: bool,
 }
 
 type LookupFn = dyn Fn(&NodeName) -> Option<String> + Send + Sync;
@@ -513,6 +523,29 @@ impl ReplicaOptions {
         }
     }
 
+    /// Loads the latest snapshot from `store`, and opens Raft with the state in `journal`.
+    async fn recover_replica(
+        &self,
+        system: &System,
+        journal: &ReplicaJournal,
+        store: &SnapshotStore,
+    ) -> Result<RecoveredReplica, StartError> {
+        let (loaded, damage) = store.recover(journal.state().snapshot.clone()).await?;
+        let mut schedule = SnapshotSchedule::new(self.snapshot_every, 0);
+        schedule.on_loaded(&loaded);
+
+        let (raft, has_lowered_timeout) = self.open_raft(system, journal).await?;
+        let repair = self.start_repair(damage, &raft)?;
+
+        Ok(RecoveredReplica {
+            state_machine: loaded.state,
+            schedule,
+            raft,
+            repair,
+            has_lowered_timeout,
+        })
+    }
+
     async fn spawn_replica(
         self,
         system: &System,
@@ -520,12 +553,8 @@ impl ReplicaOptions {
         store: SnapshotStore,
         resolver: Resolver,
     ) -> Result<RaftHandle, StartError> {
-        let (loaded, damage) = store.recover(journal.state().snapshot.clone()).await?;
-        let mut schedule = SnapshotSchedule::new(self.snapshot_every, 0);
-        schedule.on_loaded(&loaded);
-
-        let (raft, has_lowered_timeout) = self.open_raft(system, &journal).await?;
-        let repair = self.start_repair(damage, &raft)?;
+        let recovered = self.recover_replica(system, &journal, &store).await?;
+        let raft = recovered.raft;
 
         let started_at = Instant::now();
         let lease = LeaderLease::new(started_at);
@@ -555,7 +584,7 @@ impl ReplicaOptions {
             initial_peers,
             peers,
             state_type: store.state_type,
-            state_machine: Some(loaded.state),
+            state_machine: Some(recovered.state_machine),
             events: events.clone(),
             lease: Arc::clone(&lease),
             halted: Arc::clone(&halted),
@@ -565,13 +594,13 @@ impl ReplicaOptions {
             announced_index: applied_index,
             applied_index,
             committed_index: applied_index,
-            snapshots: Snapshots::new(store, schedule),
-            repair,
+            snapshots: Snapshots::new(store, recovered.schedule),
+            repair: recovered.repair,
             entry_loader: EntryLoader::default(),
             pending: PendingRequests::new(),
             queued_reads: Vec::new(),
             read_index_in_flight: false,
-            has_lowered_timeout,
+            has_lowered_timeout: recovered.has_lowered_timeout,
             disk_watchdog: DiskWatchdog::default(),
             replacement: StaleJournalDetector::default(),
             learners: self.learner_timeout.map(LearnerExpiry::new),
