@@ -153,7 +153,7 @@ pub use greenroom_actor::{
     ShutdownError, ShutdownPhase, Signal, SlowSubscriber, Snapshot, Spawn, SpawnError,
     SpawnKeyedActors, SpawnPool, StashFull, StopReason, StreamEvent, System, SystemBuilder, Target,
     Tell, Terminated, TimerError, TooManyTasks, Topic, TopicError, TrySendError, ValueFactory,
-    actor, message, signal, started, stopped,
+    actor, message, signal, started, stopped, stopping,
 };
 // The root of that crate also has a module of this name.
 #[doc(inline)]

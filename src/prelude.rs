@@ -4,7 +4,7 @@
 pub use greenroom_actor::prelude::{
     Actor, ActorRef, ActorResult, AskError, Context, Failure, Overflow, Pool, Reply, Routing,
     SendError, Signal, SpawnError, StopReason, System, Target, Terminated, TrySendError, actor,
-    message, signal, started, stopped, supervision,
+    message, signal, started, stopped, stopping, supervision,
 };
 
 #[cfg(feature = "cluster")]

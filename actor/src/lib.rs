@@ -54,7 +54,7 @@ pub use discovery::{
 pub use erased_key::Key;
 pub use failure::{ActorResult, Failure, panic};
 #[doc(inline)]
-pub use greenroom_macros::{actor, message, signal, started, stopped, supervision};
+pub use greenroom_macros::{actor, message, signal, started, stopped, stopping, supervision};
 pub use greenroom_resilience::Outcome;
 pub use id::{ActorId, ActorPath};
 pub use inspect::{ActorInfo, Snapshot};
@@ -82,5 +82,5 @@ pub mod prelude {
         Actor, ActorRef, ActorResult, AskError, Context, Failure, Overflow, Pool, Reply, Routing,
         SendError, Signal, SpawnError, StopReason, System, Target, Terminated, TrySendError,
     };
-    pub use greenroom_macros::{actor, message, signal, started, stopped, supervision};
+    pub use greenroom_macros::{actor, message, signal, started, stopped, stopping, supervision};
 }

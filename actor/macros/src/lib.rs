@@ -60,9 +60,9 @@ mod task;
 ///
 /// # Hooks
 ///
-/// `#[started]`, `#[signal]`, `#[stopped]` and `#[supervision]` mark the methods that implement the
-/// corresponding hooks of `Actor`. Such a method can have any name, need not be async, and can omit
-/// the arguments that it does not use.
+/// `#[started]`, `#[signal]`, `#[stopping]`, `#[stopped]` and `#[supervision]` mark the methods
+/// that implement the corresponding hooks of `Actor`. Such a method can have any name, need not be
+/// async, and can omit the arguments that it does not use.
 ///
 // This crate cannot run doctests, so the example is in a file that `tests/guides` also includes.
 #[doc = include_str!("actor_example.md")]
@@ -128,6 +128,13 @@ pub fn started(_arguments: TokenStream, item: TokenStream) -> TokenStream {
 #[proc_macro_attribute]
 pub fn signal(_arguments: TokenStream, item: TokenStream) -> TokenStream {
     expand::misplaced("signal", &item.into()).into()
+}
+
+/// Marks the method in an `#[actor]` block that runs before a stopping instance's children are
+/// stopped, so that it can still use them.
+#[proc_macro_attribute]
+pub fn stopping(_arguments: TokenStream, item: TokenStream) -> TokenStream {
+    expand::misplaced("stopping", &item.into()).into()
 }
 
 /// Marks the method in an `#[actor]` block that runs when an instance stops gracefully.

@@ -151,14 +151,16 @@ pub(crate) struct Hook {
 pub(crate) enum HookKind {
     Started,
     Signal,
+    Stopping,
     Stopped,
     Supervision,
 }
 
 impl HookKind {
-    pub(crate) const ALL: [Self; 4] = [
+    pub(crate) const ALL: [Self; 5] = [
         Self::Started,
         Self::Signal,
+        Self::Stopping,
         Self::Stopped,
         Self::Supervision,
     ];
@@ -168,6 +170,7 @@ impl HookKind {
         match self {
             Self::Started => "started",
             Self::Signal => "signal",
+            Self::Stopping => "stopping",
             Self::Stopped => "stopped",
             Self::Supervision => "supervision",
         }
@@ -177,7 +180,7 @@ impl HookKind {
     pub(crate) fn event_type(self) -> Option<&'static str> {
         match self {
             Self::Signal => Some("Signal"),
-            Self::Stopped => Some("StopReason"),
+            Self::Stopping | Self::Stopped => Some("StopReason"),
             Self::Started | Self::Supervision => None,
         }
     }

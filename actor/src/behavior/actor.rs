@@ -126,6 +126,24 @@ pub trait Actor: Sized + Send + 'static {
         ready(Ok(()))
     }
 
+    /// Runs before a stopping instance's children are stopped, so that it can still use them.
+    ///
+    /// # Errors
+    ///
+    /// See [`stopped`](Self::stopped).
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`stopped`](Self::stopped).
+    fn stopping(
+        &mut self,
+        reason: StopReason,
+        ctx: &mut Context<Self>,
+    ) -> impl Future<Output = ActorResult> + Send {
+        let _ = (reason, ctx);
+        ready(Ok(()))
+    }
+
     /// Cleans up when an instance stops gracefully. It runs after a stop or after a hook returned
     /// `Err`, but not after a panic or a kill. The instance's children have already terminated.
     ///

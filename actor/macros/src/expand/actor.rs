@@ -22,6 +22,9 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
             }
         )
     });
+
+    // The runtime recognizes a default hook by the type of its future, so only those that the
+    // block defines are generated.
     let hooks = actor.hooks.iter().map(|hook| expand_hook(actor, hook));
 
     quote_spanned! {actor.span()=>
@@ -133,6 +136,13 @@ fn expand_hook(actor: &Actor, hook: &Hook) -> TokenStream {
         cfgs, method, kind, ..
     } = hook;
 
+    if *kind == HookKind::Supervision {
+        return quote_spanned! {span=>
+            #(#cfgs)*
+            fn supervision() -> ::greenroom::supervision::Strategy { Self::#method() }
+        };
+    }
+
     let param_ident = |input: HookInput, name: &str| {
         let prefix = if hook.inputs.contains(&input) {
             ""
@@ -156,31 +166,18 @@ fn expand_hook(actor: &Actor, hook: &Hook) -> TokenStream {
         None => quote_spanned!(span=> #call; ::core::result::Result::Ok(())),
     };
 
-    let function = match kind {
-        HookKind::Supervision => quote_spanned! {span=>
-            fn supervision() -> ::greenroom::supervision::Strategy { Self::#method() }
-        },
-        HookKind::Started => quote_spanned! {span=>
-            async fn started(
-                &mut self,
-                #context: &mut ::greenroom::Context<Self>,
-            ) -> ::greenroom::ActorResult { #result }
-        },
-        HookKind::Signal => quote_spanned! {span=>
-            async fn signal(
-                &mut self,
-                #event: ::greenroom::Signal,
-                #context: &mut ::greenroom::Context<Self>,
-            ) -> ::greenroom::ActorResult { #result }
-        },
-        HookKind::Stopped => quote_spanned! {span=>
-            async fn stopped(
-                &mut self,
-                #event: ::greenroom::StopReason,
-                #context: &mut ::greenroom::Context<Self>,
-            ) -> ::greenroom::ActorResult { #result }
-        },
-    };
+    let name = Ident::new(kind.name(), span);
+    let event = kind.event_type().map(|event_type| {
+        let event_type = Ident::new(event_type, span);
+        quote_spanned!(span=> #event: ::greenroom::#event_type,)
+    });
 
-    quote!(#(#cfgs)* #function)
+    quote_spanned! {span=>
+        #(#cfgs)*
+        async fn #name(
+            &mut self,
+            #event
+            #context: &mut ::greenroom::Context<Self>,
+        ) -> ::greenroom::ActorResult { #result }
+    }
 }

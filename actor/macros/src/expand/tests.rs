@@ -142,3 +142,19 @@ fn every_error_is_reported() {
     let text = actor(quote!(public), block).to_string();
     assert_eq!(text.matches("compile_error").count(), 5, "{text}");
 }
+
+#[test]
+fn only_the_hooks_of_the_block_are_generated() {
+    let block = quote! {
+        impl Counter {
+            #[stopping]
+            fn flush(&mut self, reason: StopReason) {}
+        }
+    };
+
+    let text = actor(quote!(), block).to_string();
+    assert!(text.contains("fn stopping"), "{text}");
+    for hook in ["started", "signal", "stopped", "supervision"] {
+        assert!(!text.contains(&format!("fn {hook}")), "{text}");
+    }
+}

@@ -1,4 +1,4 @@
-//! Parses `#[started]`, `#[signal]`, `#[stopped]` and `#[supervision]` methods.
+//! Parses `#[started]`, `#[signal]`, `#[stopping]`, `#[stopped]` and `#[supervision]` methods.
 
 use syn::spanned::Spanned;
 use syn::{ImplItemFn, ReturnType, Type};

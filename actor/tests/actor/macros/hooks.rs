@@ -63,6 +63,9 @@ impl Child {
             .expect("log is open");
     }
 
+    #[stopping]
+    fn flush(&mut self, _reason: StopReason, _ctx: &mut Context<Self>) {}
+
     #[stopped]
     async fn close(&mut self) {
         self.log
