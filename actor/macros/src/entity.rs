@@ -143,6 +143,9 @@ fn check(actor: &mut Actor, errors: &mut Errors) {
         } else if takes_step_error {
             "an outcome has the type `Result<T, TaskError>`: replace `StepError`, which is the \
              error of one attempt"
+        } else if message.is_local {
+            "a command of an entity cannot be local, because the entity may be on another node: \
+             remove `local`"
         } else if message.method == "subscribe" || message.method == "call_command" {
             "this name conflicts with a method of entity references: rename the method"
         } else {

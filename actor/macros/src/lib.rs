@@ -58,6 +58,10 @@ mod task;
 /// `#[message(idempotent)]` declares that handling the message twice is harmless, so that a guarded
 /// reference can retry it. Its arguments must implement `Clone`.
 ///
+/// `#[message(local)]` leaves a message of a remote actor out of the wire format, as for the
+/// results of its own tasks. Peers cannot send it, and it need not be serializable. A reference to
+/// a remote or sharded actor refuses it with `Unprocessable`.
+///
 /// # Hooks
 ///
 /// `#[started]`, `#[signal]`, `#[stopping]`, `#[stopped]` and `#[supervision]` mark the methods
@@ -111,7 +115,8 @@ pub fn entity(arguments: TokenStream, item: TokenStream) -> TokenStream {
 
 /// Marks a method in an `#[actor]` block as a message handler.
 ///
-/// Use `#[message(idempotent)]` if it is safe to handle the message more than once.
+/// Use `#[message(idempotent)]` if it is safe to handle the message more than once, and
+/// `#[message(local)]` if other nodes must not send it.
 #[proc_macro_attribute]
 pub fn message(_arguments: TokenStream, item: TokenStream) -> TokenStream {
     expand::misplaced("message", &item.into()).into()

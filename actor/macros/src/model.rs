@@ -59,6 +59,8 @@ pub(crate) struct Message {
     pub(crate) is_async: bool,
     /// Whether the arguments may be cloned for a retry.
     pub(crate) idempotent: bool,
+    /// Whether the message is left out of the wire format.
+    pub(crate) is_local: bool,
     /// The parameters after `self`, in order.
     pub(crate) inputs: Vec<Input>,
     pub(crate) output: Output,

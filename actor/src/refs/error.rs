@@ -27,7 +27,7 @@ pub enum SendError<M> {
     /// The actor has stopped or is stopping. Look it up again, or give up.
     Stopped(M),
     /// The message could not be processed for delivery: a closure in the mailbox configuration
-    /// panicked, or the message is too large to send to another node. The cause is logged.
+    /// panicked, or the message is local or too large for another node. The cause is logged.
     Unprocessable(M),
     /// The timeout is zero. Use `try_tell` to send without waiting.
     ZeroTimeout(M),
@@ -113,7 +113,7 @@ pub enum TrySendError<M> {
     /// The actor has stopped or is stopping.
     Stopped(M),
     /// The message could not be processed for delivery: a closure in the mailbox configuration
-    /// panicked, or the message is too large to send to another node. The cause is logged.
+    /// panicked, or the message is local or too large for another node. The cause is logged.
     Unprocessable(M),
     /// An adapter consumed the message without enqueuing it.
     Lost,
@@ -234,7 +234,7 @@ pub enum AskError {
     #[error("the ask timed out before the handler started")]
     Expired,
     /// Refused: the message could not be processed for delivery. For example, a closure panicked,
-    /// or the message is too large to send to another node. The cause is logged.
+    /// or the message is local or too large for another node. The cause is logged.
     #[error("the message could not be processed; see the log of the sending or receiving node")]
     Unprocessable,
     /// Refused: the timeout is zero.

@@ -24,6 +24,26 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
     let variants = actor.messages.iter().map(|message| variant(actor, message));
     let phantom = phantom::variant(actor);
     let serde = config.remote.is_some().then(|| super::serde::expand(actor));
+    let remote = remote_message(actor);
+
+    quote_spanned! {actor.span()=>
+        #remote
+        #serde
+
+        #[doc = #doc]
+        #derive
+        #visibility enum #name #generics #bounds {
+            #(#variants,)*
+            #phantom
+        }
+    }
+}
+
+/// Generates the `impl RemoteMessage`, if the actor is remote.
+fn remote_message(actor: &Actor) -> Option<TokenStream> {
+    let config = &actor.config;
+    let name = &config.enum_name;
+    let remote = config.remote.as_ref()?;
 
     let upgrade_from = &config.upgrade_from;
     let downgrade_to = &config.downgrade_to;
@@ -37,28 +57,33 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
         }
     });
 
-    let remote = config.remote.as_ref().map(|remote| {
+    let has_local = actor.messages.iter().any(|message| message.is_local);
+    let is_local = has_local.then(|| {
+        let arms = actor.messages.iter().map(|message| {
+            let Message {
+                cfgs,
+                variant,
+                is_local,
+                ..
+            } = message;
+            quote!(#(#cfgs)* Self::#variant { .. } => #is_local,)
+        });
         quote! {
-            #[automatically_derived]
-            impl ::greenroom::remote::RemoteMessage for #name {
-                const NAME: &'static str = #remote;
-
-                #versions
+            fn is_local(&self) -> bool {
+                match *self { #(#arms)* }
             }
         }
     });
 
-    quote_spanned! {actor.span()=>
-        #remote
-        #serde
+    Some(quote! {
+        #[automatically_derived]
+        impl ::greenroom::remote::RemoteMessage for #name {
+            const NAME: &'static str = #remote;
 
-        #[doc = #doc]
-        #derive
-        #visibility enum #name #generics #bounds {
-            #(#variants,)*
-            #phantom
+            #versions
+            #is_local
         }
-    }
+    })
 }
 
 fn variant(actor: &Actor, message: &Message) -> TokenStream {

@@ -1,7 +1,8 @@
 //! Implements the serde traits for the messages of a remote actor.
 //!
 //! The enum has tuple variants, but is serialized with the names of the method arguments. Two
-//! releases that order the arguments differently then still agree.
+//! releases that order the arguments differently then still agree. Local messages are left out,
+//! so they have no effect on the wire format.
 
 use proc_macro2::TokenStream;
 use quote::{format_ident, quote};
@@ -15,7 +16,11 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
     let mut reads = Vec::new();
     let mut writes = Vec::new();
 
-    for (index, message) in (0_u32..).zip(&actor.messages) {
+    let (local, remote): (Vec<_>, Vec<_>) =
+        actor.messages.iter().partition(|message| message.is_local);
+    let refusals = local.into_iter().map(|message| refusal(actor, message));
+
+    for (index, message) in (0_u32..).zip(remote) {
         let Message { cfgs, variant, .. } = message;
         let (keys, types): (Vec<_>, Vec<_>) = fields(message).into_iter().unzip();
         let count = keys.len();
@@ -48,7 +53,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
             fn serialize<__S: #serde::Serializer>(&self, to: __S) -> #result<__S::Ok, __S::Error> {
                 use #serde::ser::SerializeStructVariant as _;
                 const NAME: &str = ::core::stringify!(#name);
-                match *self { #(#writes)* }
+                match *self { #(#writes)* #(#refusals)* }
             }
         }
 
@@ -63,6 +68,21 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
                     .map(|named| match named { #(#reads,)* })
             }
         }
+    }
+}
+
+/// Generates the match arm that refuses to serialize a local message.
+fn refusal(actor: &Actor, message: &Message) -> TokenStream {
+    let Message { cfgs, variant, .. } = message;
+    let name = &actor.config.enum_name;
+    let text =
+        format!("`{name}::{variant}` is a local message, and cannot be sent to another node");
+
+    quote! {
+        #(#cfgs)*
+        Self::#variant { .. } => ::core::result::Result::Err(
+            <__S::Error as ::greenroom::remote::serde::ser::Error>::custom(#text),
+        ),
     }
 }
 

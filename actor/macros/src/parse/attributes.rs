@@ -16,6 +16,7 @@ pub(super) enum Role {
 #[derive(Clone, Copy, Default)]
 pub(super) struct MessageOptions {
     pub(super) idempotent: bool,
+    pub(super) local: bool,
     /// Whether a returned `Result` is the handler's outcome instead of a reply.
     pub(super) tell: bool,
 }
@@ -96,7 +97,8 @@ fn attribute_name(path: &Path) -> Option<&Ident> {
 }
 
 fn message_options(meta: &Meta) -> syn::Result<MessageOptions> {
-    let usage = "expected `#[message]`, `#[message(idempotent)]` or `#[message(tell)]`";
+    let usage = "expected `#[message]`, `#[message(idempotent)]`, `#[message(local)]` or \
+                 `#[message(tell)]`";
     let mut options = MessageOptions::default();
     let list = match meta {
         Meta::Path(_) => return Ok(options),
@@ -107,6 +109,8 @@ fn message_options(meta: &Meta) -> syn::Result<MessageOptions> {
     list.parse_nested_meta(|argument| {
         if argument.path.is_ident("idempotent") {
             options.idempotent = true;
+        } else if argument.path.is_ident("local") {
+            options.local = true;
         } else if argument.path.is_ident("tell") {
             options.tell = true;
         } else {

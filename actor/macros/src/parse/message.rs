@@ -40,6 +40,7 @@ pub(super) fn parse(
         stored_as: None,
         is_async: method.sig.asyncness.is_some(),
         idempotent: options.idempotent,
+        is_local: options.local,
         inputs,
         output,
     })

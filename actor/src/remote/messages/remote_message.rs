@@ -56,6 +56,38 @@ pub trait RemoteMessage: Serialize + DeserializeOwned + Send + 'static {
     {
         let _ = versions;
     }
+
+    /// Returns whether this message is *local*, that is, not part of the wire format. A reference
+    /// to a sharded actor then refuses it with `Unprocessable`, even while the actor is on this
+    /// node. Default: `false`.
+    ///
+    /// `#[message(local)]` implements this method. In a hand-written type, it must return `true`
+    /// for the variants with `#[serde(skip)]`. That attribute is what keeps peers from sending
+    /// them, and their fields need not be serializable.
+    ///
+    /// ```
+    /// use greenroom::remote::RemoteMessage;
+    /// use greenroom::{Failure, Reply};
+    /// use serde::{Deserialize, Serialize};
+    ///
+    /// #[derive(Serialize, Deserialize)]
+    /// enum OrderMsg {
+    ///     IsPaid(Reply<bool>),
+    ///     #[serde(skip)]
+    ///     Charged(Result<u64, Failure>),
+    /// }
+    ///
+    /// impl RemoteMessage for OrderMsg {
+    ///     const NAME: &'static str = "shop/order@1";
+    ///
+    ///     fn is_local(&self) -> bool {
+    ///         matches!(self, Self::Charged(_))
+    ///     }
+    /// }
+    /// ```
+    fn is_local(&self) -> bool {
+        false
+    }
 }
 
 /// Returns the FNV-1a hash of the message type's name, which each reference carries.

@@ -72,6 +72,16 @@ impl<M: RemoteMessage> RoutedRef<M> {
     }
 
     fn send(&self, mut envelope: Envelope<M>, admission: Admission) -> Result<(), Undelivered<M>> {
+        // Otherwise the result would depend on where the shard is at the moment.
+        if envelope.message.is_local() {
+            tracing::error!(
+                target = %self.path(), message_type = M::NAME,
+                "cannot send a local message through a sharded reference; use `Context::myself`"
+            );
+            let reason = RefusalReason::Unprocessable;
+            return Err(Refused { envelope, reason }.into());
+        }
+
         // Another task forwards the message if it has to wait for its shard.
         if self.router.environment().tracer.is_enabled() {
             attach_current_span(&mut envelope.attachment);

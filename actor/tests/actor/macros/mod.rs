@@ -7,6 +7,7 @@ mod failures;
 mod forms;
 mod generics;
 mod hooks;
+mod local_messages;
 mod retries;
 mod try_send;
 mod visibility;
