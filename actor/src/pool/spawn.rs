@@ -56,6 +56,7 @@ pub(super) struct PoolSpec<A: Actor> {
     pub(super) strategy: Strategy,
     pub(super) restart: RestartType,
     pub(super) autoscale: Option<Autoscale>,
+    pub(super) has_dedicated_threads: bool,
 }
 
 /// A builder for a pool. Await it to spawn the pool.
@@ -91,6 +92,7 @@ pub(crate) fn spawn_child_pool<'a, A: Actor>(
         strategy: Strategy::one_for_one(),
         restart: RestartType::Permanent,
         autoscale: None,
+        has_dedicated_threads: false,
     };
 
     SpawnPool {
@@ -139,6 +141,13 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
     /// keeps its size until the next sample.
     pub fn autoscale(mut self, autoscale: Autoscale) -> Self {
         self.spec.autoscale = Some(autoscale);
+        self
+    }
+
+    /// Runs each worker on a dedicated thread, so that its factory and hooks may block. See
+    /// [`System::spawn_blocking_actor`](crate::System::spawn_blocking_actor).
+    pub fn on_dedicated_threads(mut self) -> Self {
+        self.spec.has_dedicated_threads = true;
         self
     }
 

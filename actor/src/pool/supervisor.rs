@@ -66,14 +66,17 @@ impl<A: Actor> PoolSupervisor<A> {
             let parent = ctx.cell.to_any_cell();
             let name = format!("{NAME_PREFIX}{id}");
             let factory = InstanceFn(move || (spec.factory)());
-            let actor = spawn_child::<A, _>(parent, Self::supervision, name, factory)
+            let mut spawn = spawn_child::<A, _>(parent, Self::supervision, name, factory)
                 .restart(self.spec.restart)
                 .mailbox(move |mailbox| match &mailbox_spec.mailbox {
                     Some(configure) => configure(mailbox),
                     None => mailbox,
-                })
-                .await?;
+                });
+            if self.spec.has_dedicated_threads {
+                spawn = spawn.on_dedicated_thread();
+            }
 
+            let actor = spawn.await?;
             self.next_worker_id += 1;
             started.push(Worker { id, actor });
 

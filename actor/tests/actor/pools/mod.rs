@@ -1,6 +1,7 @@
 //! Worker pools: routing, and message delivery when workers are added, removed or restarted.
 
 mod autoscale;
+mod dedicated_threads;
 mod faults;
 mod resize;
 mod routing;
