@@ -42,8 +42,10 @@ mod tree;
 mod watch_channel;
 mod watchdog;
 
+#[doc(hidden)] // For generated code.
+pub use behavior::ThreadBound;
 pub use behavior::{
-    Actor, AdapterError, Context, StashFull, StreamEvent, TimerError, TooManyTasks,
+    Actor, AdapterError, BlockingActor, Context, StashFull, StreamEvent, TimerError, TooManyTasks,
 };
 pub use config_error::ConfigError;
 pub use dead_letters::{DeadLetter, DeadLetterCounts, DeadLetterReason, DeadLetters};

@@ -36,10 +36,15 @@ mod task;
 /// | `upgrade_from(Old, ..)` | Other versions of the message type that this node can receive. |
 /// | `downgrade_to(Old, ..)` | Other versions of the message type that this node can send. |
 /// | `untraced` | The messages get no spans, even if the system traces messages. |
+/// | `not_send` | The state need not be `Send`, and the actor runs only on a dedicated thread. |
 ///
 /// With `remote`, all arguments and replies must implement `Serialize` and `DeserializeOwned`, and
 /// the names of methods and arguments are part of the wire format. `upgrade_from` and
 /// `downgrade_to` require `remote`, and list the newest version first.
+///
+/// With `not_send`, spawn the actor with `spawn_blocking_actor` or `blocking_pool`. A generated
+/// wrapper, `CounterOnThread`, implements `Actor`. In the signatures of the block, `Context<Self>`
+/// stands for `Context<CounterOnThread>`.
 ///
 /// # Messages
 ///

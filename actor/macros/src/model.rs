@@ -42,6 +42,8 @@ pub(crate) struct ActorConfig {
     pub(crate) downgrade_to: Vec<Path>,
     /// Whether the messages get no spans.
     pub(crate) is_untraced: bool,
+    /// The name of the wrapper that implements `Actor`, if the actor's own type is not `Send`.
+    pub(crate) wrapper_name: Option<Ident>,
 }
 
 /// A `#[message]` method.

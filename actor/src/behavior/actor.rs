@@ -52,7 +52,8 @@ use crate::supervision::Strategy;
     note = "implement `greenroom::Actor` for it, or put `#[actor]` on an `impl` block of its \
             methods",
     note = "`spawn` takes a factory, such as `|| MyActor::new()`, so that it can restart the actor",
-    note = "if the factory is async or returns a `Result`, use `spawn_async`"
+    note = "if the factory is async or returns a `Result`, use `spawn_async`",
+    note = "an `#[actor(not_send)]` needs `spawn_blocking_actor` or `blocking_pool`"
 )]
 #[doc(
     alias = "gen_server",

@@ -4,6 +4,7 @@
 //! and none outlives the actor.
 
 mod actor;
+mod blocking_actor;
 mod context;
 mod stash;
 mod streams;
@@ -13,6 +14,7 @@ mod watches;
 
 pub use actor::Actor;
 pub(crate) use actor::has_started_hook;
+pub use blocking_actor::{BlockingActor, ThreadBound};
 pub(crate) use context::SelfStop;
 pub use context::{AdapterError, Context};
 pub use stash::StashFull;

@@ -13,7 +13,7 @@ use super::handle::{Pool, Shared};
 use super::routing::{Routing, RoutingKind};
 use super::supervisor::PoolSupervisor;
 use super::worker_availability::WorkerAvailability;
-use crate::behavior::{Actor, Context};
+use crate::behavior::{Actor, BlockingActor, Context};
 use crate::config_error::ConfigError;
 use crate::failure::Failure;
 use crate::mailbox::MailboxConfig;
@@ -241,6 +241,26 @@ impl<A: Actor> Context<A> {
         let parent = Arc::clone(&self.cell) as _;
         let factory = move || Instance::Ready(factory());
         spawn_child_pool(parent, A::supervision, name.into(), workers, factory)
+    }
+
+    /// Spawns a pool of blocking actors as a child of this actor. See
+    /// [`System::blocking_pool`](crate::System::blocking_pool).
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`pool`](Self::pool).
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`SpawnPool`].
+    pub fn blocking_pool<B: BlockingActor>(
+        &mut self,
+        name: impl Into<String>,
+        workers: usize,
+        factory: impl Fn() -> B + Send + Sync + 'static,
+    ) -> SpawnPool<'_, B::Actor> {
+        let factory = move || factory().into_actor();
+        self.pool(name, workers, factory).on_dedicated_threads()
     }
 
     /// Like [`pool`](Self::pool), but `factory` is async and can fail, as for

@@ -3,6 +3,9 @@
 //! The thread enters the runtime's context, so hooks can use its clock and spawn tasks. It is not a
 //! worker thread and does not run inside the runtime's `block_on`, so hooks can call code that
 //! itself blocks on a runtime, such as `blocking_ask` or a synchronous client that embeds one.
+//!
+//! Only that thread may create, use and drop the actor's instances, because their state need not be
+//! `Send`. See [`BlockingActor`](crate::BlockingActor).
 
 use std::future::Future;
 use std::io;

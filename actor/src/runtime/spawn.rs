@@ -20,7 +20,7 @@ use tokio::task::coop;
 use super::dedicated_thread::run_on_thread;
 use super::factory::{AsyncFactory, Factory, Instance, SealedReusable, ValueFactory};
 use super::task::{ActorTask, FirstStart};
-use crate::behavior::{Actor, Context, has_started_hook};
+use crate::behavior::{Actor, BlockingActor, Context, has_started_hook};
 use crate::config_error::ConfigError;
 use crate::environment::Environment;
 use crate::failure::Failure;
@@ -634,15 +634,12 @@ impl<A: Actor> Context<A> {
 
     /// Spawns a child actor on a dedicated thread. See
     /// [`System::spawn_blocking_actor`](crate::System::spawn_blocking_actor).
-    pub fn spawn_blocking_actor<B, F>(
+    pub fn spawn_blocking_actor<B: BlockingActor>(
         &mut self,
         name: impl Into<String>,
-        factory: F,
-    ) -> Spawn<'_, B, F>
-    where
-        B: Actor,
-        F: FnMut() -> B + Send + 'static,
-    {
+        mut factory: impl FnMut() -> B + Send + 'static,
+    ) -> Spawn<'_, B::Actor, impl FnMut() -> B::Actor + Send + 'static> {
+        let factory = move || factory().into_actor();
         self.spawn(name, factory).on_dedicated_thread()
     }
 

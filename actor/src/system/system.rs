@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 
 use super::builder::SystemBuilder;
 use super::root::Root;
-use crate::behavior::{Actor, Context};
+use crate::behavior::{Actor, BlockingActor, Context};
 use crate::dead_letters::{DeadLetterCounts, DeadLetters};
 use crate::environment::Environment;
 use crate::failure::Failure;
@@ -241,6 +241,9 @@ impl System {
     /// `Handle::block_on` and blocking methods such as
     /// [`blocking_ask`](crate::ActorRef::blocking_ask).
     ///
+    /// Each instance is also created and dropped on that thread. With `#[actor(not_send)]`, its
+    /// state and the futures of its hooks therefore need not be `Send`.
+    ///
     /// While a hook blocks, stop requests, kills and child events are delayed until its next await
     /// point. When the runtime is dropped, the actor is killed like any other, and a blocked thread
     /// exits once its hook returns. A paused tokio clock does not wait for threads, so test
@@ -250,12 +253,33 @@ impl System {
     ///
     /// Returns the same errors as [`spawn`](Self::spawn), and also fails if the thread cannot be
     /// created.
-    pub fn spawn_blocking_actor<A, F>(&self, name: impl Into<String>, factory: F) -> Spawn<'_, A, F>
-    where
-        A: Actor,
-        F: FnMut() -> A + Send + 'static,
-    {
+    pub fn spawn_blocking_actor<A: BlockingActor>(
+        &self,
+        name: impl Into<String>,
+        mut factory: impl FnMut() -> A + Send + 'static,
+    ) -> Spawn<'_, A::Actor, impl FnMut() -> A::Actor + Send + 'static> {
+        let factory = move || factory().into_actor();
         self.spawn(name, factory).on_dedicated_thread()
+    }
+
+    /// Spawns a [`pool`](Self::pool) of blocking actors, each on a dedicated thread. Unlike
+    /// [`SpawnPool::on_dedicated_threads`], this also accepts an `#[actor(not_send)]`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as `pool`.
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`SpawnPool`].
+    pub fn blocking_pool<A: BlockingActor>(
+        &self,
+        name: impl Into<String>,
+        workers: usize,
+        factory: impl Fn() -> A + Send + Sync + 'static,
+    ) -> SpawnPool<'_, A::Actor> {
+        let factory = move || factory().into_actor();
+        self.pool(name, workers, factory).on_dedicated_threads()
     }
 
     /// Spawns a pool of `workers` identical actors that share one handle and one supervisor.

@@ -155,7 +155,7 @@ impl JournalStore {
         let timing = Arc::default();
         let factory = once(GroupCommitWriter::new(storage, Arc::clone(&timing)));
         let spawn = if S::BLOCKING {
-            system.spawn_blocking_actor(name, factory)
+            system.spawn(name, factory).on_dedicated_thread()
         } else {
             system.spawn(name, factory)
         };

@@ -75,6 +75,18 @@ impl Silent {
     async fn open(&mut self) {}
 }
 
+/// An actor whose state is not `Send`.
+#[derive(Debug)]
+pub struct Script(std::rc::Rc<u8>);
+
+#[actor(pub, not_send)]
+impl Script {
+    #[message]
+    fn value(&self, _ctx: &mut Context<Self>) -> u8 {
+        *self.0
+    }
+}
+
 struct Private<T>(std::marker::PhantomData<T>);
 
 #[actor]

@@ -3,12 +3,12 @@
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
 
-use super::phantom;
+use super::{not_send, phantom};
 use crate::model::{Actor, Hook, HookInput, HookKind, Input, Message, Output};
 
 /// Generates the `impl Actor`, which dispatches each message and hook to its method.
 pub(super) fn expand(actor: &Actor) -> TokenStream {
-    let self_type = &actor.self_type;
+    let implementor = not_send::implementor(actor);
     let name = &actor.config.enum_name;
     let (parameters, arguments, bounds) = actor.generics.split_for_impl();
 
@@ -30,7 +30,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
     quote_spanned! {actor.span()=>
         #[automatically_derived]
         #[allow(deprecated, reason = "generated code also dispatches to deprecated methods")]
-        impl #parameters ::greenroom::Actor for #self_type #bounds {
+        impl #parameters ::greenroom::Actor for #implementor #bounds {
             type Msg = #name #arguments;
             #handle
             #describe
@@ -48,17 +48,14 @@ fn handle(actor: &Actor) -> TokenStream {
         .messages
         .iter()
         .map(|message| arm(actor, message, &context));
+    let body = not_send::body(actor, quote_spanned!(span=> match message { #(#arms)* }));
 
     quote_spanned! {span=>
         async fn handle(
             &mut self,
             message: Self::Msg,
             #context: &mut ::greenroom::Context<Self>,
-        ) -> ::greenroom::ActorResult {
-            match message {
-                #(#arms)*
-            }
-        }
+        ) -> ::greenroom::ActorResult { #body }
     }
 }
 
@@ -84,7 +81,8 @@ fn arm(actor: &Actor, message: &Message, context: &Ident) -> TokenStream {
         Input::Argument(_) => remaining.next(),
     });
     let maybe_await = message.is_async.then(|| quote_spanned!(span=> .await));
-    let call = quote_spanned!(span=> Self::#method(self, #(#call_args),*) #maybe_await);
+    let call = call(actor, method, call_args);
+    let call = quote_spanned!(span=> #call #maybe_await);
 
     let fields: Vec<&Ident> = bindings
         .iter()
@@ -103,6 +101,17 @@ fn arm(actor: &Actor, message: &Message, context: &Ident) -> TokenStream {
     };
 
     quote_spanned!(span=> #(#cfgs)* #name::#variant #fields => { #body })
+}
+
+/// Generates a call of `method` on the actor's state.
+fn call<'a>(
+    actor: &Actor,
+    method: &Ident,
+    arguments: impl Iterator<Item = &'a Ident>,
+) -> TokenStream {
+    let owner = not_send::owner(actor);
+    let receiver = not_send::receiver(actor);
+    quote_spanned!(actor.span()=> #owner::#method(#receiver, #(#arguments),*))
 }
 
 /// Converts the `Result` of `call` to an `ActorResult`. Errors point at the return type, `result`.
@@ -137,9 +146,10 @@ fn expand_hook(actor: &Actor, hook: &Hook) -> TokenStream {
     } = hook;
 
     if *kind == HookKind::Supervision {
+        let owner = not_send::owner(actor);
         return quote_spanned! {span=>
             #(#cfgs)*
-            fn supervision() -> ::greenroom::supervision::Strategy { Self::#method() }
+            fn supervision() -> ::greenroom::supervision::Strategy { #owner::#method() }
         };
     }
 
@@ -160,11 +170,13 @@ fn expand_hook(actor: &Actor, hook: &Hook) -> TokenStream {
     });
 
     let maybe_await = hook.is_async.then(|| quote_spanned!(span=> .await));
-    let call = quote_spanned!(span=> Self::#method(self, #(#call_args),*) #maybe_await);
+    let call = call(actor, method, call_args);
+    let call = quote_spanned!(span=> #call #maybe_await);
     let result = match hook.result {
         Some(result) => convert_error(actor, result, &call),
         None => quote_spanned!(span=> #call; ::core::result::Result::Ok(())),
     };
+    let body = not_send::body(actor, result);
 
     let name = Ident::new(kind.name(), span);
     let event = kind.event_type().map(|event_type| {
@@ -178,6 +190,6 @@ fn expand_hook(actor: &Actor, hook: &Hook) -> TokenStream {
             &mut self,
             #event
             #context: &mut ::greenroom::Context<Self>,
-        ) -> ::greenroom::ActorResult { #result }
+        ) -> ::greenroom::ActorResult { #body }
     }
 }

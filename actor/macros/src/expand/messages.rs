@@ -110,6 +110,6 @@ pub(super) fn default_doc(actor: &Actor, message: &Message) -> String {
 }
 
 /// Formats `ty` without the spaces that `quote` puts between tokens.
-fn type_to_string(ty: &syn::Type) -> String {
+pub(super) fn type_to_string(ty: &syn::Type) -> String {
     quote!(#ty).to_string().replace(' ', "").replace(',', ", ")
 }

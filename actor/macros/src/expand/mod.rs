@@ -3,6 +3,7 @@
 mod actor;
 mod calls;
 mod messages;
+mod not_send;
 mod phantom;
 mod serde;
 #[cfg(test)]
@@ -37,7 +38,9 @@ pub(crate) fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
         let messages = messages::expand(&actor);
         let calls = calls::expand(&actor);
         let actor_impl = actor::expand(&actor);
-        quote!(#messages #actor_impl #calls)
+        let wrapper = not_send::wrapper(&actor);
+        not_send::retype_contexts(&actor, &mut block);
+        quote!(#messages #wrapper #actor_impl #calls)
     });
 
     let errors = errors.to_tokens();

@@ -15,6 +15,7 @@ pub(crate) struct Arguments {
     pub(crate) upgrade_from: Vec<Path>,
     pub(crate) downgrade_to: Vec<Path>,
     pub(crate) is_untraced: bool,
+    pub(crate) is_not_send: bool,
 }
 
 impl Default for Arguments {
@@ -28,6 +29,7 @@ impl Default for Arguments {
             upgrade_from: Vec::new(),
             downgrade_to: Vec::new(),
             is_untraced: false,
+            is_not_send: false,
         }
     }
 }
@@ -70,10 +72,14 @@ impl Arguments {
                 self.is_untraced = true;
                 Ok(())
             }
+            "not_send" => {
+                self.is_not_send = true;
+                Ok(())
+            }
             other => {
                 let text = format!(
                     "unknown argument `{other}`: expected a visibility such as `pub`, \
-                     `msg = Name`, `calls = Name`, `derive(Trait, ..)`, `untraced`, \
+                     `msg = Name`, `calls = Name`, `derive(Trait, ..)`, `untraced`, `not_send`, \
                      `remote = \"name@1\"`, `upgrade_from(Messages, ..)` or \
                      `downgrade_to(Messages, ..)` (the last two require `remote`)"
                 );

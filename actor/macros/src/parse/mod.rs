@@ -198,6 +198,7 @@ fn resolve_config(
         upgrade_from: arguments.upgrade_from,
         downgrade_to: arguments.downgrade_to,
         is_untraced: arguments.is_untraced,
+        wrapper_name: arguments.is_not_send.then(|| with_suffix("OnThread")),
     })
 }
 

@@ -36,7 +36,7 @@ pub(super) fn is_context(ty: &Type) -> bool {
 }
 
 /// Returns whether `ty` is `Context<Self>` by value.
-pub(super) fn is_context_by_value(ty: &Type) -> bool {
+pub(crate) fn is_context_by_value(ty: &Type) -> bool {
     name_if_generic_over_self(ty).is_some_and(|name| name == "Context")
 }
 
@@ -210,7 +210,7 @@ fn is_static(lifetime: &Lifetime) -> bool {
 }
 
 /// Replaces `Self` in `ty` with `self_type`. In the generated code, `Self` would refer to the enum.
-pub(super) fn replace_self(ty: &mut Type, self_type: &Type) {
+pub(crate) fn replace_self(ty: &mut Type, self_type: &Type) {
     ReplaceSelf(self_type).visit_type_mut(ty);
 }
 

@@ -8,6 +8,7 @@ mod forms;
 mod generics;
 mod hooks;
 mod local_messages;
+mod not_send;
 mod retries;
 mod try_send;
 mod visibility;
