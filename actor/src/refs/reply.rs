@@ -37,8 +37,17 @@ impl<R> Reply<R> {
         Self(Some(slot))
     }
 
-    /// Creates a reply that has no caller, for a message that will not be sent.
-    pub(crate) fn detached() -> Self {
+    /// Creates a reply that no caller waits for, so that a message with a `Reply` can be told or
+    /// set as a timer. Its value is dropped, and [`is_awaited`](Self::is_awaited) returns `false`.
+    ///
+    /// ```
+    /// # use greenroom::prelude::*;
+    /// # enum WriterMsg { Flush(Reply<usize>) }
+    /// # async fn demo(writer: ActorRef<WriterMsg>) -> Result<(), SendError<WriterMsg>> {
+    /// writer.tell(WriterMsg::Flush(Reply::ignored())).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn ignored() -> Self {
         Self(None)
     }
 
@@ -82,7 +91,7 @@ impl<R> Reply<R> {
         R: Send + 'static,
     {
         if self.0.is_none() {
-            return Reply::detached();
+            return Reply::ignored();
         }
 
         let (adapted, _slot) = Reply::with_sink(AdaptedReply {

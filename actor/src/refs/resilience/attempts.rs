@@ -61,7 +61,7 @@ impl<'a, M: Send + 'static, R: Send + 'static, F: MakeMessage<M, R>> MakeAsk<'a,
     /// Returns the message if it was never enqueued.
     pub(super) fn take_message(&mut self) -> Option<M> {
         if self.is_first_attempt {
-            return self.make_message.make(Reply::detached());
+            return self.make_message.make(Reply::ignored());
         }
         self.unsent.take()?.take_message()
     }

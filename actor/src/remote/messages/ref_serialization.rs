@@ -106,7 +106,7 @@ impl<'de, R: Message> Deserialize<'de> for Reply<R> {
         }
 
         let Some(reply_id) = decoded? else {
-            return Ok(Self::detached());
+            return Ok(Self::ignored());
         };
 
         let reply = codec_scope::try_with_current(|scope| {
@@ -140,7 +140,7 @@ impl<'de, R: Message> Deserialize<'de> for Reply<R> {
 fn export_reply(slot: Option<Arc<dyn PendingReply>>) -> Result<Option<u64>, &'static str> {
     codec_scope::try_with_current(|scope| {
         let Some(slot) = slot else {
-            // A detached reply has no caller to answer.
+            // An ignored reply has no caller to answer.
             return Ok(None);
         };
 

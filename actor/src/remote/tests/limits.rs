@@ -151,7 +151,7 @@ async fn backlog_of_departed_peer_is_kept_for_one_generation() {
             .await
             .expect("the node connects");
         let stuck: ActorRef<Msg> = peer.lookup("stuck").await.expect("the actor is published");
-        let slow = || Msg::Slow(600_000, Reply::detached());
+        let slow = || Msg::Slow(600_000, Reply::ignored());
         while stuck.tell(slow()).timeout(ms(100)).await.is_ok() {}
 
         local.node.leave().await;
@@ -177,7 +177,7 @@ async fn buffered_messages_from_lost_peer_are_dropped() {
     let remote_ref = pair.remote_ref(&stuck).await;
     let sent = 20;
     for _ in 0..sent {
-        let slow = Msg::Slow(60_000, Reply::detached());
+        let slow = Msg::Slow(60_000, Reply::ignored());
         remote_ref.tell(slow).await.expect("the send succeeds");
     }
 
@@ -285,7 +285,7 @@ async fn repeated_lookup_grants_no_extra_credit() {
             .await
             .expect("the actor is published");
 
-        let tell_result = found.tell(Msg::Slow(60_000, Reply::detached()));
+        let tell_result = found.tell(Msg::Slow(60_000, Reply::ignored()));
         let tell_result = tell_result.timeout(ms(50)).await;
         if sent > 100 || tell_result.is_err() {
             break found;

@@ -154,7 +154,7 @@ async fn refs_in_undelivered_messages_are_released() {
     let remote = pair
         .remote_ref(&spawn_counter(&pair.remote.system, "there", 8).await)
         .await;
-    let delegate = |actor: &ActorRef<Msg>| Msg::Delegate(actor.clone(), Reply::detached());
+    let delegate = |actor: &ActorRef<Msg>| Msg::Delegate(actor.clone(), Reply::ignored());
     for round in 0..50 {
         // Send a local reference, one that returns to its node, and sometimes one that is dropped
         // here before its message is lost.
@@ -274,7 +274,7 @@ async fn only_unhandled_messages_to_lost_peer_become_dead_letters() {
     let released = spawn_counter(&pair.remote.system, "left", 8).await;
     let released = pair.remote_ref(&released).await;
 
-    let slow = |millis| Msg::Slow(millis, Reply::detached());
+    let slow = |millis| Msg::Slow(millis, Reply::ignored());
     for _ in 0..100 {
         idle.tell(Msg::Add(1)).await.expect("the send succeeds");
         busy.tell(slow(1)).await.expect("the send succeeds");

@@ -126,7 +126,7 @@ async fn refs_and_replies_cannot_be_serialized_outside_a_message() {
         assert_eq!(error.to_string(), expected);
     }
 
-    let reply = Reply::<u64>::detached();
+    let reply = Reply::<u64>::ignored();
     let error = serde_json::to_string(&reply).expect_err("there is no codec scope");
     assert_eq!(error.to_string(), expected);
 }
@@ -196,7 +196,7 @@ async fn export_is_released_when_peer_drops_its_last_ref() {
         if round % 3 == 0 {
             let self_ref = remote.ask(Msg::GetSelf).await.expect("the ask succeeds");
             remote
-                .tell(Msg::Delegate(self_ref, Reply::detached()))
+                .tell(Msg::Delegate(self_ref, Reply::ignored()))
                 .await
                 .expect("the send succeeds");
         }

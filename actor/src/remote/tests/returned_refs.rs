@@ -5,7 +5,7 @@ use crate::StopReason;
 
 /// Blocks an actor with a mailbox capacity of one for a second.
 async fn block_mailbox(actor: &ActorRef<Msg>) {
-    for message in [Msg::Slow(1_000, Reply::detached()), Msg::Add(0)] {
+    for message in [Msg::Slow(1_000, Reply::ignored()), Msg::Add(0)] {
         actor.tell(message).await.expect("the send succeeds");
     }
 }

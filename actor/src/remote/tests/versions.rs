@@ -278,7 +278,7 @@ async fn internal_message_encodings_match_golden_file() {
         name: "it".to_owned(),
         type_name: type_name(),
         channel: Channel::Main,
-        reply: Reply::detached(),
+        reply: Reply::ignored(),
     };
 
     let spawn = DirectoryMsg::<u8>::Spawn {
@@ -286,7 +286,7 @@ async fn internal_message_encodings_match_golden_file() {
         type_name: type_name(),
         spec: vec![1, 2],
         trusted: Trusted::default(),
-        reply: Reply::detached(),
+        reply: Reply::ignored(),
     };
     bodies.add("question", [lookup, spawn]);
 

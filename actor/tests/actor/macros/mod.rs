@@ -7,6 +7,7 @@ mod failures;
 mod forms;
 mod generics;
 mod hooks;
+mod ignored_replies;
 mod local_messages;
 mod not_send;
 mod retries;
