@@ -149,13 +149,14 @@ pub use greenroom_actor::{
     Actor, ActorId, ActorInfo, ActorPath, ActorRef, ActorResult, ActorSink, ActorState,
     AdapterError, Ask, AskError, AsyncFactory, Autoscale, BlockingActor, BroadcastReport,
     ClassifyReply, ConfigError, Context, DEFAULT_TIMEOUT, DeadLetter, DeadLetterCounts,
-    DeadLetterReason, DeadLetters, Failure, GuardedAsk, GuardedCause, GuardedError, GuardedRef,
-    GuardedTell, Key, KeyedActorError, KeyedActors, Listing, LookupError, MailboxConfig,
-    MakeMessage, Outcome, Overflow, Pool, PoolError, PublishReport, Receptionist, Reply, Routing,
-    SendError, ServiceKey, ShutdownError, ShutdownPhase, Signal, SlowSubscriber, Snapshot, Spawn,
-    SpawnError, SpawnKeyedActors, SpawnPool, StashFull, StopReason, StreamEvent, System,
-    SystemBuilder, Target, Tell, Terminated, TimerError, TooManyTasks, Topic, TopicError,
-    TrySendError, ValueFactory, actor, message, signal, started, stopped, stopping,
+    DeadLetterReason, DeadLetters, Factory, Failure, GuardedAsk, GuardedCause, GuardedError,
+    GuardedRef, GuardedTell, Key, KeyedActorError, KeyedActors, Listing, LookupError,
+    MailboxConfig, MakeMessage, Outcome, Overflow, Pool, PoolError, PublishReport, Receptionist,
+    Reply, ReusableFactory, Routing, SendError, ServiceKey, ShutdownError, ShutdownPhase, Signal,
+    SlowSubscriber, Snapshot, Spawn, SpawnError, SpawnKeyedActors, SpawnPool, StashFull,
+    StopReason, StreamEvent, System, SystemBuilder, Target, Tell, Terminated, TimerError,
+    TooManyTasks, Topic, TopicError, TrySendError, ValueFactory, actor, message, signal, started,
+    stopped, stopping,
 };
 // The root of that crate also has a module of this name.
 #[doc(inline)]

@@ -72,7 +72,7 @@ pub use refs::{
 };
 #[cfg(feature = "tower")]
 pub use refs::{ActorService, ServiceAsk};
-pub use runtime::{AsyncFactory, Spawn, SpawnError, ValueFactory};
+pub use runtime::{AsyncFactory, Factory, ReusableFactory, Spawn, SpawnError, ValueFactory};
 pub use shutdown_hooks::{ShutdownError, ShutdownPhase};
 pub use signal::{Signal, StopReason, Terminated};
 pub use system::{System, SystemBuilder, SystemExt};

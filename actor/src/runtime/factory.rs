@@ -41,21 +41,41 @@ impl<A> fmt::Debug for Instance<A> {
     }
 }
 
-/// A source of instances of `A`: a closure that returns `A`, or an [`AsyncFactory`]. Not exported,
-/// so that no other crate can implement it.
+/// A source of instances of `A`: a closure that returns `A`, an [`AsyncFactory`] or a
+/// [`ValueFactory`]. Other crates cannot implement it.
+///
+/// Use it as the bound of a function that accepts any [`Spawn`](crate::Spawn):
+///
+/// ```
+/// use greenroom::{Actor, Factory, Spawn};
+///
+/// fn bounded<A: Actor, F: Factory<A>>(spawn: Spawn<'_, A, F>) -> Spawn<'_, A, F> {
+///     spawn.mailbox(|mailbox| mailbox.capacity(64))
+/// }
+/// ```
+// `Instance` is not exported, which seals this trait.
 pub trait Factory<A>: Send + 'static {
     /// Whether the first instance exists already, so that `create` runs no user code.
+    #[doc(hidden)]
     const IS_VALUE: bool = false;
 
     /// Creates an instance, or starts to.
+    #[doc(hidden)]
     fn create(&mut self) -> Instance<A>;
 }
 
-/// A factory that can create more than one instance, which a restart requires. Not exported.
+/// A [`Factory`] that can create more than one instance, which a restart requires. Other crates
+/// cannot implement it.
 #[diagnostic::on_unimplemented(
     message = "an actor that was spawned from a value cannot be restarted",
     note = "use `spawn` with a closure that creates each instance"
 )]
+pub trait ReusableFactory<A>: Factory<A> + SealedReusable<A> {}
+
+#[diagnostic::do_not_recommend]
+impl<A, F: SealedReusable<A>> ReusableFactory<A> for F {}
+
+/// Seals [`ReusableFactory`]. Not exported.
 pub trait SealedReusable<A>: Factory<A> {}
 
 impl<A, F: FnMut() -> A + Send + 'static> SealedReusable<A> for F {}

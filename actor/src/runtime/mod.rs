@@ -13,7 +13,7 @@ mod size_tests;
 mod spawn;
 mod task;
 
-pub use factory::{AsyncFactory, ValueFactory};
+pub use factory::{AsyncFactory, Factory, ReusableFactory, ValueFactory};
 pub(crate) use factory::{Instance, InstanceFn};
 pub(crate) use spawn::{CELL_REFS_HELD_BY_TASK, create_root, spawn_child, spawn_value_child};
 pub use spawn::{Spawn, SpawnError};

@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 use tokio::task::coop;
 
 use super::dedicated_thread::run_on_thread;
-use super::factory::{AsyncFactory, Factory, Instance, SealedReusable, ValueFactory};
+use super::factory::{AsyncFactory, Factory, Instance, ReusableFactory, ValueFactory};
 use super::task::{ActorTask, FirstStart};
 use crate::behavior::{Actor, BlockingActor, Context, has_started_hook};
 use crate::config_error::ConfigError;
@@ -163,7 +163,7 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
     /// Sets when the supervisor restarts the actor. Default: [`RestartType::Transient`].
     pub fn restart(mut self, restart: RestartType) -> Self
     where
-        F: SealedReusable<A>,
+        F: ReusableFactory<A>,
     {
         self.options.spec.restart = restart;
         self

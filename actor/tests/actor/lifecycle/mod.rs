@@ -6,6 +6,7 @@ mod async_factory;
 mod blocking;
 mod children;
 mod deep_tree;
+mod factory_bounds;
 mod hooks;
 mod leaks;
 mod names;
