@@ -3,7 +3,7 @@
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
 
-use super::{docs, phantom};
+use super::{debug, docs, phantom};
 use crate::model::{Actor, Message};
 
 /// Generates the enum with one variant per method. The fields are the arguments in order, followed
@@ -12,14 +12,19 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
     let config = &actor.config;
     let name = &config.enum_name;
     let visibility = &config.visibility;
-    let derive = &config.derive;
-    let derive = (!derive.is_empty()).then(|| quote!(#[derive(#(#derive),*)]));
     let generics = &actor.generics;
     let bounds = &generics.where_clause;
     let doc = format!(
         "The message type of `{}`.",
         type_to_string(&actor.self_type)
     );
+
+    let (replaced, derive): (Vec<_>, Vec<_>) = config
+        .derive
+        .iter()
+        .partition(|derived| debug::replaces(actor, derived));
+    let debug = (!replaced.is_empty()).then(|| debug::expand(actor));
+    let derive = (!derive.is_empty()).then(|| quote!(#[derive(#(#derive),*)]));
 
     let variants = actor.messages.iter().map(|message| variant(actor, message));
     let phantom = phantom::variant(actor);
@@ -29,6 +34,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
     quote_spanned! {actor.span()=>
         #remote
         #serde
+        #debug
 
         #[doc = #doc]
         #derive

@@ -2,6 +2,7 @@
 
 mod actor;
 mod calls;
+mod debug;
 mod messages;
 mod not_send;
 mod phantom;

@@ -134,3 +134,51 @@ async fn type_parameters_may_have_any_name() {
         .unwrap();
     assert_eq!(actor.copy().await.unwrap(), 3);
 }
+
+struct Opaque;
+
+impl Iterator for Opaque {
+    type Item = u8;
+
+    fn next(&mut self) -> Option<u8> {
+        None
+    }
+}
+
+/// An actor with a parameter for an argument, an associated type, a reply and no message.
+struct Printed<T, I, R, U>(PhantomData<(T, I, R, U)>);
+
+#[actor(derive(Debug))]
+impl<T, I, R, U> Printed<T, I, R, U>
+where
+    T: Send + 'static,
+    I: Iterator<Item: Send> + Send + 'static,
+    R: Send + 'static,
+    U: Send + 'static,
+{
+    #[message]
+    fn put(&mut self, _values: Vec<T>, _item: I::Item) {}
+
+    #[message]
+    fn take(&mut self) -> Option<R> {
+        None
+    }
+
+    #[message]
+    fn clear(&mut self) {}
+}
+
+#[test]
+fn debug_is_required_only_of_what_is_printed() {
+    type Msg = <Printed<u8, Opaque, Opaque, Opaque> as Actor>::Msg;
+
+    let messages = [
+        Msg::Put(vec![1], 2),
+        Msg::Take(Reply::ignored()),
+        Msg::Clear,
+    ];
+    assert_eq!(
+        format!("{messages:?}"),
+        "[Put([1], 2), Take(Reply { is_awaited: false }), Clear]"
+    );
+}
