@@ -30,6 +30,9 @@ impl Store {
 
     #[message]
     async fn _1(&mut self) {}
+
+    #[message]
+    async fn resize(&mut self, width: usize) {}
 }
 
 fn main() {}

@@ -44,6 +44,15 @@ pub(crate) const RESERVED: &[&str] = &[
     "try_into",
 ];
 
+/// Returns whether a call of the message `method` with `arguments` arguments could compile as a
+/// call of a method of `Pool`, which would shadow it.
+///
+/// The other methods that only a pool has are not reserved. They are natural names for messages,
+/// and awaiting such a message on a pool does not compile.
+pub(crate) fn is_shadowed_by_pool(method: &Ident, arguments: usize) -> bool {
+    method.unraw() == "resize" && arguments == 1
+}
+
 /// Returns the variant name for `method`: `get_all` becomes `GetAll`.
 ///
 /// # Errors

@@ -33,15 +33,15 @@ fn is_named(ty: &Type, name: &str) -> bool {
     }
 }
 
-/// Returns the public inherent methods of `ActorRef` and `GuardedRef`, and the methods of `Target`,
-/// that `file` defines.
+/// Returns the public inherent methods of `ActorRef`, `GuardedRef` and `Pool`, and the methods of
+/// `Target`, that `file` defines.
 fn reference_method_names(file: &syn::File) -> Vec<String> {
     let mut names = Vec::new();
     for item in &file.items {
         match item {
             Item::Impl(block)
                 if block.trait_.is_none()
-                    && ["ActorRef", "GuardedRef"]
+                    && ["ActorRef", "GuardedRef", "Pool"]
                         .iter()
                         .any(|name| is_named(&block.self_ty, name)) =>
             {
@@ -87,6 +87,10 @@ fn every_method_of_a_reference_is_reserved() {
         );
     }
 
+    // See `is_shadowed_by_pool`.
+    let pool_methods = ["broadcast", "resize", "size", "workers"];
+    names.retain(|name| !pool_methods.contains(&name.as_str()));
+
     names.retain(|name| !RESERVED.contains(&name.as_str()));
     assert!(names.is_empty(), "add to RESERVED: {names:?}");
 }
@@ -102,6 +106,28 @@ fn reserved_names_are_rejected() {
             "expected `{name}` to be rejected"
         );
     }
+}
+
+#[test]
+fn message_is_rejected_if_its_call_would_compile_as_another_method() {
+    let is_rejected = |method| {
+        let block = quote!(impl Image { #[message] #method });
+        let generated = expand::actor(quote!(), block).to_string();
+        generated.contains("compile_error")
+    };
+
+    assert!(is_rejected(quote!(
+        fn resize(&mut self, width: u32) {}
+    )));
+    assert!(is_rejected(quote!(
+        fn r#stop(&mut self) {}
+    )));
+    assert!(!is_rejected(quote!(
+        fn resize(&mut self, width: u32, height: u32) {}
+    )));
+    assert!(!is_rejected(quote!(
+        fn broadcast(&mut self, text: String) {}
+    )));
 }
 
 #[test]

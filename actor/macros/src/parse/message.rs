@@ -1,5 +1,6 @@
 //! Parses `#[message]` methods.
 
+use syn::ext::IdentExt;
 use syn::spanned::Spanned;
 use syn::{Ident, ImplItemFn, Pat, PatType, ReturnType, Type};
 
@@ -47,12 +48,21 @@ pub(super) fn parse(
 }
 
 fn check_name(method: &Ident, errors: &mut Errors) {
-    if names::RESERVED.iter().any(|name| method == name) {
+    if names::RESERVED.iter().any(|name| method.unraw() == name) {
         let text = format!(
             "the message name `{method}` is reserved, because it conflicts with a method of actor \
              references: rename the method"
         );
         errors.push_spanned(method, text);
+    }
+}
+
+/// Reports a message that a pool would mistake for a request to itself.
+pub(super) fn check_pool_call(message: &Message, errors: &mut Errors) {
+    if names::is_shadowed_by_pool(&message.method, message.arguments().count()) {
+        let text = "on a pool, this call would change the number of workers instead of sending the \
+                    message: rename the method";
+        errors.push_spanned(&message.method, text);
     }
 }
 

@@ -105,6 +105,12 @@ pub(crate) fn actor(
         }
     }
 
+    if kind == BlockKind::Actor {
+        for message in &messages {
+            message::check_pool_call(message, errors);
+        }
+    }
+
     remove_duplicate_variants(&mut messages, errors);
     remove_duplicate_hooks(&mut hooks, errors);
 

@@ -27,7 +27,7 @@ impl shapes::Shape {
     }
 
     #[message]
-    async fn resize(&mut self, sides: [u8; Self::SIDES]) -> Vec<Box<Self>> {
+    async fn reshape(&mut self, sides: [u8; Self::SIDES]) -> Vec<Box<Self>> {
         self.sides = sides;
         vec![Box::new(self.clone())]
     }
@@ -73,7 +73,7 @@ async fn self_type_in_signatures_refers_to_the_actor() {
         .await
         .unwrap();
     assert_eq!(old.unwrap().sides, [0, 0]);
-    assert_eq!(shape.resize([3, 4]).await.unwrap()[0].sides, [3, 4]);
+    assert_eq!(shape.reshape([3, 4]).await.unwrap()[0].sides, [3, 4]);
     assert_eq!(shape.name().await.unwrap(), "[3, 4]");
 
     shape.unit(()).await.unwrap();
