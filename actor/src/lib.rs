@@ -43,8 +43,10 @@ mod tree;
 mod watch_channel;
 mod watchdog;
 
+#[doc(hidden)] // For generated code.
+pub use behavior::ThreadBound;
 pub use behavior::{
-    Actor, AdapterError, Context, StashFull, StreamEvent, TimerError, TooManyTasks,
+    Actor, AdapterError, BlockingActor, Context, StashFull, StreamEvent, TimerError, TooManyTasks,
 };
 pub use config_error::ConfigError;
 pub use dead_letters::{DeadLetter, DeadLetterCounts, DeadLetterReason, DeadLetters};
@@ -55,7 +57,7 @@ pub use discovery::{
 pub use erased_key::Key;
 pub use failure::{ActorResult, Failure, panic};
 #[doc(inline)]
-pub use greenroom_macros::{actor, message, signal, started, stopped, supervision};
+pub use greenroom_macros::{actor, message, signal, started, stopped, stopping, supervision};
 pub use greenroom_resilience::Outcome;
 pub use id::{ActorId, ActorPath};
 pub use inspect::{ActorInfo, Snapshot};
@@ -72,7 +74,7 @@ pub use refs::{
 };
 #[cfg(feature = "tower")]
 pub use refs::{ActorService, ServiceAsk};
-pub use runtime::{AsyncFactory, Spawn, SpawnError, ValueFactory};
+pub use runtime::{AsyncFactory, Factory, ReusableFactory, Spawn, SpawnError, ValueFactory};
 pub use shutdown_hooks::{ShutdownError, ShutdownPhase};
 pub use signal::{Signal, StopReason, Terminated};
 pub use system::{System, SystemBuilder, SystemExt};
@@ -84,5 +86,5 @@ pub mod prelude {
         Actor, ActorRef, ActorResult, AskError, Context, Failure, Overflow, Pool, Reply, Routing,
         SendError, Signal, SpawnError, StopReason, System, Target, Terminated, TrySendError,
     };
-    pub use greenroom_macros::{actor, message, signal, started, stopped, supervision};
+    pub use greenroom_macros::{actor, message, signal, started, stopped, stopping, supervision};
 }

@@ -36,10 +36,15 @@ mod task;
 /// | `upgrade_from(Old, ..)` | Other versions of the message type that this node can receive. |
 /// | `downgrade_to(Old, ..)` | Other versions of the message type that this node can send. |
 /// | `untraced` | The messages get no spans, even if the system traces messages. |
+/// | `not_send` | The state need not be `Send`, and the actor runs only on a dedicated thread. |
 ///
 /// With `remote`, all arguments and replies must implement `Serialize` and `DeserializeOwned`, and
 /// the names of methods and arguments are part of the wire format. `upgrade_from` and
 /// `downgrade_to` require `remote`, and list the newest version first.
+///
+/// With `not_send`, spawn the actor with `spawn_blocking_actor` or `blocking_pool`. A generated
+/// wrapper, `CounterOnThread`, implements `Actor`. In the signatures of the block, `Context<Self>`
+/// stands for `Context<CounterOnThread>`.
 ///
 /// # Messages
 ///
@@ -58,11 +63,15 @@ mod task;
 /// `#[message(idempotent)]` declares that handling the message twice is harmless, so that a guarded
 /// reference can retry it. Its arguments must implement `Clone`.
 ///
+/// `#[message(local)]` leaves a message of a remote actor out of the wire format, as for the
+/// results of its own tasks. Peers cannot send it, and it need not be serializable. A reference to
+/// a remote or sharded actor refuses it with `Unprocessable`.
+///
 /// # Hooks
 ///
-/// `#[started]`, `#[signal]`, `#[stopped]` and `#[supervision]` mark the methods that implement the
-/// corresponding hooks of `Actor`. Such a method can have any name, need not be async, and can omit
-/// the arguments that it does not use.
+/// `#[started]`, `#[signal]`, `#[stopping]`, `#[stopped]` and `#[supervision]` mark the methods
+/// that implement the corresponding hooks of `Actor`. Such a method can have any name, need not be
+/// async, and can omit the arguments that it does not use.
 ///
 // This crate cannot run doctests, so the example is in a file that `tests/guides` also includes.
 #[doc = include_str!("actor_example.md")]
@@ -111,7 +120,8 @@ pub fn entity(arguments: TokenStream, item: TokenStream) -> TokenStream {
 
 /// Marks a method in an `#[actor]` block as a message handler.
 ///
-/// Use `#[message(idempotent)]` if it is safe to handle the message more than once.
+/// Use `#[message(idempotent)]` if it is safe to handle the message more than once, and
+/// `#[message(local)]` if other nodes must not send it.
 #[proc_macro_attribute]
 pub fn message(_arguments: TokenStream, item: TokenStream) -> TokenStream {
     expand::misplaced("message", &item.into()).into()
@@ -128,6 +138,13 @@ pub fn started(_arguments: TokenStream, item: TokenStream) -> TokenStream {
 #[proc_macro_attribute]
 pub fn signal(_arguments: TokenStream, item: TokenStream) -> TokenStream {
     expand::misplaced("signal", &item.into()).into()
+}
+
+/// Marks the method in an `#[actor]` block that runs before a stopping instance's children are
+/// stopped, so that it can still use them.
+#[proc_macro_attribute]
+pub fn stopping(_arguments: TokenStream, item: TokenStream) -> TokenStream {
+    expand::misplaced("stopping", &item.into()).into()
 }
 
 /// Marks the method in an `#[actor]` block that runs when an instance stops gracefully.

@@ -42,6 +42,8 @@ pub(crate) struct ActorConfig {
     pub(crate) downgrade_to: Vec<Path>,
     /// Whether the messages get no spans.
     pub(crate) is_untraced: bool,
+    /// The name of the wrapper that implements `Actor`, if the actor's own type is not `Send`.
+    pub(crate) wrapper_name: Option<Ident>,
 }
 
 /// A `#[message]` method.
@@ -59,6 +61,8 @@ pub(crate) struct Message {
     pub(crate) is_async: bool,
     /// Whether the arguments may be cloned for a retry.
     pub(crate) idempotent: bool,
+    /// Whether the message is left out of the wire format.
+    pub(crate) is_local: bool,
     /// The parameters after `self`, in order.
     pub(crate) inputs: Vec<Input>,
     pub(crate) output: Output,
@@ -151,14 +155,16 @@ pub(crate) struct Hook {
 pub(crate) enum HookKind {
     Started,
     Signal,
+    Stopping,
     Stopped,
     Supervision,
 }
 
 impl HookKind {
-    pub(crate) const ALL: [Self; 4] = [
+    pub(crate) const ALL: [Self; 5] = [
         Self::Started,
         Self::Signal,
+        Self::Stopping,
         Self::Stopped,
         Self::Supervision,
     ];
@@ -168,6 +174,7 @@ impl HookKind {
         match self {
             Self::Started => "started",
             Self::Signal => "signal",
+            Self::Stopping => "stopping",
             Self::Stopped => "stopped",
             Self::Supervision => "supervision",
         }
@@ -177,7 +184,7 @@ impl HookKind {
     pub(crate) fn event_type(self) -> Option<&'static str> {
         match self {
             Self::Signal => Some("Signal"),
-            Self::Stopped => Some("StopReason"),
+            Self::Stopping | Self::Stopped => Some("StopReason"),
             Self::Started | Self::Supervision => None,
         }
     }

@@ -5,6 +5,7 @@
 
 mod actor;
 mod after_queued;
+mod blocking_actor;
 mod context;
 mod stash;
 mod streams;
@@ -14,6 +15,7 @@ mod watches;
 
 pub use actor::Actor;
 pub(crate) use actor::{has_started_hook, hooks_of};
+pub use blocking_actor::{BlockingActor, ThreadBound};
 pub use context::{AdapterError, Context};
 pub(crate) use context::{Passivation, SelfStop};
 pub use stash::StashFull;

@@ -13,7 +13,7 @@ use super::handle::{Pool, Shared};
 use super::routing::{Routing, RoutingKind};
 use super::supervisor::PoolSupervisor;
 use super::worker_availability::WorkerAvailability;
-use crate::behavior::{Actor, Context};
+use crate::behavior::{Actor, BlockingActor, Context};
 use crate::config_error::ConfigError;
 use crate::failure::Failure;
 use crate::mailbox::MailboxConfig;
@@ -59,6 +59,7 @@ pub(super) struct PoolSpec<A: Actor> {
     pub(super) strategy: Strategy,
     pub(super) restart: RestartType,
     pub(super) autoscale: Option<Autoscale>,
+    pub(super) has_dedicated_threads: bool,
 }
 
 /// A builder for a pool. Await it to spawn the pool.
@@ -95,6 +96,7 @@ pub(crate) fn spawn_child_pool<'a, A: Actor>(
         strategy: Strategy::unlimited(),
         restart: RestartType::Permanent,
         autoscale: None,
+        has_dedicated_threads: false,
     };
 
     SpawnPool {
@@ -147,6 +149,13 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
     /// resized, and fails to start with this setting.
     pub fn autoscale(mut self, autoscale: Autoscale) -> Self {
         self.spec.autoscale = Some(autoscale);
+        self
+    }
+
+    /// Runs each worker on a dedicated thread, so that its factory and hooks may block. See
+    /// [`System::spawn_blocking_actor`](crate::System::spawn_blocking_actor).
+    pub fn on_dedicated_threads(mut self) -> Self {
+        self.spec.has_dedicated_threads = true;
         self
     }
 
@@ -241,6 +250,26 @@ impl<A: Actor> Context<A> {
         let parent = Arc::clone(&self.cell) as _;
         let factory = move || Instance::Ready(factory());
         spawn_child_pool(parent, A::supervision, name.into(), workers, factory)
+    }
+
+    /// Spawns a pool of blocking actors as a child of this actor. See
+    /// [`System::blocking_pool`](crate::System::blocking_pool).
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`pool`](Self::pool).
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`SpawnPool`].
+    pub fn blocking_pool<B: BlockingActor>(
+        &mut self,
+        name: impl Into<String>,
+        workers: usize,
+        factory: impl Fn() -> B + Send + Sync + 'static,
+    ) -> SpawnPool<'_, B::Actor> {
+        let factory = move || factory().into_actor();
+        self.pool(name, workers, factory).on_dedicated_threads()
     }
 
     /// Like [`pool`](Self::pool), but `factory` is async and can fail, as for

@@ -18,9 +18,9 @@ use tokio::runtime::Handle;
 use tokio::task::coop;
 
 use super::dedicated_thread::run_on_thread;
-use super::factory::{AsyncFactory, Factory, Instance, SealedReusable, ValueFactory};
+use super::factory::{AsyncFactory, Factory, Instance, ReusableFactory, ValueFactory};
 use super::task::{ActorTask, FirstStart};
-use crate::behavior::{Actor, Context, has_started_hook, hooks_of};
+use crate::behavior::{Actor, BlockingActor, Context, has_started_hook, hooks_of};
 use crate::config_error::ConfigError;
 use crate::environment::Environment;
 use crate::failure::Failure;
@@ -170,7 +170,7 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
     /// Sets when the supervisor restarts the actor. Default: [`RestartType::Transient`].
     pub fn restart(mut self, restart: RestartType) -> Self
     where
-        F: SealedReusable<A>,
+        F: ReusableFactory<A>,
     {
         self.options.spec.restart = restart;
         self
@@ -185,7 +185,7 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
     /// Default: the supervisor's intensity. A top-level actor has no limit.
     pub fn intensity(mut self, max_restarts: u32, window: Duration) -> Self
     where
-        F: SealedReusable<A>,
+        F: ReusableFactory<A>,
     {
         self.options.settings().restarts.intensity = Some(Intensity {
             max_restarts,
@@ -198,7 +198,7 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
     /// [backoff](Strategy::backoff), which grows from 20 ms to 5 s unless configured.
     pub fn backoff(mut self, backoff: Backoff) -> Self
     where
-        F: SealedReusable<A>,
+        F: ReusableFactory<A>,
     {
         self.options.settings().restarts.backoff = Some(backoff);
         self
@@ -733,15 +733,12 @@ impl<A: Actor> Context<A> {
 
     /// Spawns a child actor on a dedicated thread. See
     /// [`System::spawn_blocking_actor`](crate::System::spawn_blocking_actor).
-    pub fn spawn_blocking_actor<B, F>(
+    pub fn spawn_blocking_actor<B: BlockingActor>(
         &mut self,
         name: impl Into<String>,
-        factory: F,
-    ) -> Spawn<'_, B, F>
-    where
-        B: Actor,
-        F: FnMut() -> B + Send + 'static,
-    {
+        mut factory: impl FnMut() -> B + Send + 'static,
+    ) -> Spawn<'_, B::Actor, impl FnMut() -> B::Actor + Send + 'static> {
+        let factory = move || factory().into_actor();
         self.spawn(name, factory).on_dedicated_thread()
     }
 

@@ -3,12 +3,12 @@
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
 
-use super::phantom;
+use super::{not_send, phantom};
 use crate::model::{Actor, Hook, HookInput, HookKind, Input, Message, Output};
 
 /// Generates the `impl Actor`, which dispatches each message and hook to its method.
 pub(super) fn expand(actor: &Actor) -> TokenStream {
-    let self_type = &actor.self_type;
+    let implementor = not_send::implementor(actor);
     let name = &actor.config.enum_name;
     let (parameters, arguments, bounds) = actor.generics.split_for_impl();
 
@@ -22,12 +22,15 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
             }
         )
     });
+
+    // The runtime recognizes a default hook by the type of its future, so only those that the
+    // block defines are generated.
     let hooks = actor.hooks.iter().map(|hook| expand_hook(actor, hook));
 
     quote_spanned! {actor.span()=>
         #[automatically_derived]
         #[allow(deprecated, reason = "generated code also dispatches to deprecated methods")]
-        impl #parameters ::greenroom::Actor for #self_type #bounds {
+        impl #parameters ::greenroom::Actor for #implementor #bounds {
             type Msg = #name #arguments;
             #handle
             #describe
@@ -45,17 +48,14 @@ fn handle(actor: &Actor) -> TokenStream {
         .messages
         .iter()
         .map(|message| arm(actor, message, &context));
+    let body = not_send::body(actor, quote_spanned!(span=> match message { #(#arms)* }));
 
     quote_spanned! {span=>
         async fn handle(
             &mut self,
             message: Self::Msg,
             #context: &mut ::greenroom::Context<Self>,
-        ) -> ::greenroom::ActorResult {
-            match message {
-                #(#arms)*
-            }
-        }
+        ) -> ::greenroom::ActorResult { #body }
     }
 }
 
@@ -81,7 +81,8 @@ fn arm(actor: &Actor, message: &Message, context: &Ident) -> TokenStream {
         Input::Argument(_) => remaining.next(),
     });
     let maybe_await = message.is_async.then(|| quote_spanned!(span=> .await));
-    let call = quote_spanned!(span=> Self::#method(self, #(#call_args),*) #maybe_await);
+    let call = call(actor, method, call_args);
+    let call = quote_spanned!(span=> #call #maybe_await);
 
     let fields: Vec<&Ident> = bindings
         .iter()
@@ -100,6 +101,17 @@ fn arm(actor: &Actor, message: &Message, context: &Ident) -> TokenStream {
     };
 
     quote_spanned!(span=> #(#cfgs)* #name::#variant #fields => { #body })
+}
+
+/// Generates a call of `method` on the actor's state.
+fn call<'a>(
+    actor: &Actor,
+    method: &Ident,
+    arguments: impl Iterator<Item = &'a Ident>,
+) -> TokenStream {
+    let owner = not_send::owner(actor);
+    let receiver = not_send::receiver(actor);
+    quote_spanned!(actor.span()=> #owner::#method(#receiver, #(#arguments),*))
 }
 
 /// Converts the `Result` of `call` to an `ActorResult`. Errors point at the return type, `result`.
@@ -133,6 +145,14 @@ fn expand_hook(actor: &Actor, hook: &Hook) -> TokenStream {
         cfgs, method, kind, ..
     } = hook;
 
+    if *kind == HookKind::Supervision {
+        let owner = not_send::owner(actor);
+        return quote_spanned! {span=>
+            #(#cfgs)*
+            fn supervision() -> ::greenroom::supervision::Strategy { #owner::#method() }
+        };
+    }
+
     let param_ident = |input: HookInput, name: &str| {
         let prefix = if hook.inputs.contains(&input) {
             ""
@@ -150,37 +170,26 @@ fn expand_hook(actor: &Actor, hook: &Hook) -> TokenStream {
     });
 
     let maybe_await = hook.is_async.then(|| quote_spanned!(span=> .await));
-    let call = quote_spanned!(span=> Self::#method(self, #(#call_args),*) #maybe_await);
+    let call = call(actor, method, call_args);
+    let call = quote_spanned!(span=> #call #maybe_await);
     let result = match hook.result {
         Some(result) => convert_error(actor, result, &call),
         None => quote_spanned!(span=> #call; ::core::result::Result::Ok(())),
     };
+    let body = not_send::body(actor, result);
 
-    let function = match kind {
-        HookKind::Supervision => quote_spanned! {span=>
-            fn supervision() -> ::greenroom::supervision::Strategy { Self::#method() }
-        },
-        HookKind::Started => quote_spanned! {span=>
-            async fn started(
-                &mut self,
-                #context: &mut ::greenroom::Context<Self>,
-            ) -> ::greenroom::ActorResult { #result }
-        },
-        HookKind::Signal => quote_spanned! {span=>
-            async fn signal(
-                &mut self,
-                #event: ::greenroom::Signal,
-                #context: &mut ::greenroom::Context<Self>,
-            ) -> ::greenroom::ActorResult { #result }
-        },
-        HookKind::Stopped => quote_spanned! {span=>
-            async fn stopped(
-                &mut self,
-                #event: ::greenroom::StopReason,
-                #context: &mut ::greenroom::Context<Self>,
-            ) -> ::greenroom::ActorResult { #result }
-        },
-    };
+    let name = Ident::new(kind.name(), span);
+    let event = kind.event_type().map(|event_type| {
+        let event_type = Ident::new(event_type, span);
+        quote_spanned!(span=> #event: ::greenroom::#event_type,)
+    });
 
-    quote!(#(#cfgs)* #function)
+    quote_spanned! {span=>
+        #(#cfgs)*
+        async fn #name(
+            &mut self,
+            #event
+            #context: &mut ::greenroom::Context<Self>,
+        ) -> ::greenroom::ActorResult { #body }
+    }
 }

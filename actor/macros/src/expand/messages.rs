@@ -3,7 +3,7 @@
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
 
-use super::{docs, phantom};
+use super::{debug, docs, phantom};
 use crate::model::{Actor, Message};
 
 /// Generates the enum with one variant per method. The fields are the arguments in order, followed
@@ -12,8 +12,6 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
     let config = &actor.config;
     let name = &config.enum_name;
     let visibility = &config.visibility;
-    let derive = &config.derive;
-    let derive = (!derive.is_empty()).then(|| quote!(#[derive(#(#derive),*)]));
     let generics = &actor.generics;
     let bounds = &generics.where_clause;
     let doc = format!(
@@ -21,9 +19,37 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
         type_to_string(&actor.self_type)
     );
 
+    let (replaced, derive): (Vec<_>, Vec<_>) = config
+        .derive
+        .iter()
+        .partition(|derived| debug::replaces(actor, derived));
+    let debug = (!replaced.is_empty()).then(|| debug::expand(actor));
+    let derive = (!derive.is_empty()).then(|| quote!(#[derive(#(#derive),*)]));
+
     let variants = actor.messages.iter().map(|message| variant(actor, message));
     let phantom = phantom::variant(actor);
     let serde = config.remote.is_some().then(|| super::serde::expand(actor));
+    let remote = remote_message(actor);
+
+    quote_spanned! {actor.span()=>
+        #remote
+        #serde
+        #debug
+
+        #[doc = #doc]
+        #derive
+        #visibility enum #name #generics #bounds {
+            #(#variants,)*
+            #phantom
+        }
+    }
+}
+
+/// Generates the `impl RemoteMessage`, if the actor is remote.
+fn remote_message(actor: &Actor) -> Option<TokenStream> {
+    let config = &actor.config;
+    let name = &config.enum_name;
+    let remote = config.remote.as_ref()?;
 
     let upgrade_from = &config.upgrade_from;
     let downgrade_to = &config.downgrade_to;
@@ -37,28 +63,33 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
         }
     });
 
-    let remote = config.remote.as_ref().map(|remote| {
+    let has_local = actor.messages.iter().any(|message| message.is_local);
+    let is_local = has_local.then(|| {
+        let arms = actor.messages.iter().map(|message| {
+            let Message {
+                cfgs,
+                variant,
+                is_local,
+                ..
+            } = message;
+            quote!(#(#cfgs)* Self::#variant { .. } => #is_local,)
+        });
         quote! {
-            #[automatically_derived]
-            impl ::greenroom::remote::RemoteMessage for #name {
-                const NAME: &'static str = #remote;
-
-                #versions
+            fn is_local(&self) -> bool {
+                match *self { #(#arms)* }
             }
         }
     });
 
-    quote_spanned! {actor.span()=>
-        #remote
-        #serde
+    Some(quote! {
+        #[automatically_derived]
+        impl ::greenroom::remote::RemoteMessage for #name {
+            const NAME: &'static str = #remote;
 
-        #[doc = #doc]
-        #derive
-        #visibility enum #name #generics #bounds {
-            #(#variants,)*
-            #phantom
+            #versions
+            #is_local
         }
-    }
+    })
 }
 
 fn variant(actor: &Actor, message: &Message) -> TokenStream {
@@ -85,6 +116,6 @@ pub(super) fn default_doc(actor: &Actor, message: &Message) -> String {
 }
 
 /// Formats `ty` without the spaces that `quote` puts between tokens.
-fn type_to_string(ty: &syn::Type) -> String {
+pub(super) fn type_to_string(ty: &syn::Type) -> String {
     quote!(#ty).to_string().replace(' ', "").replace(',', ", ")
 }

@@ -105,6 +105,12 @@ pub(crate) fn actor(
         }
     }
 
+    if kind == BlockKind::Actor {
+        for message in &messages {
+            message::check_pool_call(message, errors);
+        }
+    }
+
     remove_duplicate_variants(&mut messages, errors);
     remove_duplicate_hooks(&mut hooks, errors);
 
@@ -198,6 +204,7 @@ fn resolve_config(
         upgrade_from: arguments.upgrade_from,
         downgrade_to: arguments.downgrade_to,
         is_untraced: arguments.is_untraced,
+        wrapper_name: arguments.is_not_send.then(|| with_suffix("OnThread")),
     })
 }
 
