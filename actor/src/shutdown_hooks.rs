@@ -160,7 +160,7 @@ impl ShutdownHook {
 /// The registered shutdown hooks, and the result channel once a shutdown has started.
 #[derive(Default)]
 pub(crate) struct ShutdownState {
-    hooks: Vec<ShutdownHook>,
+    pub(crate) hooks: Vec<ShutdownHook>,
     /// The last phase that has started.
     phase: Option<ShutdownPhase>,
     /// The names of the hooks that were registered after their phase had started.

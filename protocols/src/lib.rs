@@ -45,7 +45,6 @@ mod compact_encoding;
 pub mod consistency;
 #[cfg(feature = "crdt")]
 pub mod crdt;
-mod deferred_flush;
 mod descriptors;
 pub mod durable;
 mod error_chain;

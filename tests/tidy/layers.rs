@@ -65,7 +65,6 @@ const REMOTE_LAYERS: &[&str] = &[
 const PROTOCOLS_LAYERS: &[&str] = &[
     "actor_factory",
     "compact_encoding",
-    "deferred_flush",
     "descriptors",
     "error_chain",
     "event_publisher",

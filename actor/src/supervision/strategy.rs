@@ -262,7 +262,7 @@ impl Strategy {
     /// Applies the restart settings of one child.
     pub(crate) fn with_settings(mut self, settings: &RestartSettings) -> Self {
         self.intensity = settings.intensity.unwrap_or(self.intensity);
-        self.backoff = settings.backoff.unwrap_or(self.backoff);
+        self.backoff = settings.backoff.clone().unwrap_or(self.backoff);
         self
     }
 

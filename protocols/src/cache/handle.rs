@@ -233,6 +233,7 @@ fn spawn<'a>(
             .system
             .spawn(format!("cache-{name}"), factory)
             .restart(RestartType::Temporary)
+            .essential()
             .await?;
 
         Ok((shared, driver))

@@ -142,7 +142,7 @@ impl CacheHost {
             result.unwrap_or(Err(LoadError::TimedOut(limit)))
         };
 
-        ctx.pipe_to_self(load, move |result| {
+        ctx.pipe_until_stop(load, move |result| {
             let result = result.unwrap_or_else(|panic| Err(load_failed(&panic)));
             DriverMsg::Input(Input::Loaded(id, result))
         })?;

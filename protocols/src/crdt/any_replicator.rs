@@ -96,8 +96,8 @@ impl AnyReplicator {
             let driver = system
                 .spawn(actor_name, once(Driver::new(machine, host)))
                 .restart(RestartType::Temporary)
+                .essential()
                 .await?;
-            system.watch_critical(&driver);
 
             Ok(Self {
                 driver,

@@ -211,7 +211,7 @@ impl Host for ReplicatorHost {
                 batch.put(KEYSPACE, index, bytes);
 
                 let write = self.journal().submit(batch).await?;
-                ctx.pipe_to_self(write, move |result| {
+                ctx.pipe_until_stop(write, move |result| {
                     let result = result.and_then(|written| Ok(written?));
                     DriverMsg::Host(Command::Written { index, result })
                 })?;

@@ -12,12 +12,10 @@ use std::fmt;
 use std::future::{Future, ready};
 use std::time::Duration;
 
-use greenroom::{Actor, ActorResult, Context, Failure, Reply, Signal, StopReason};
+use greenroom::{Actor, ActorResult, Context, Failure, Reply, Signal};
 use greenroom_machine::Machine;
 use greenroom_resilience::deadline;
 use tokio::time::Instant;
-
-use crate::deferred_flush::DeferredFlush;
 
 /// The I/O side of a sans-I/O [`Machine`]. It executes the machine's outputs, such as sending
 /// messages, persisting state and publishing events.
@@ -191,7 +189,6 @@ pub struct Driver<H: Host> {
     started_at: Instant,
     /// The time at which the armed timer fires. Never later than the machine's next deadline.
     timer_deadline: Option<Duration>,
-    next_flush: DeferredFlush,
 }
 
 impl<H: Host> Driver<H> {
@@ -209,7 +206,6 @@ impl<H: Host> Driver<H> {
             host,
             started_at,
             timer_deadline: None,
-            next_flush: DeferredFlush::None,
         }
     }
 
@@ -278,10 +274,7 @@ impl<H: Host> Actor for Driver<H> {
                 return Ok(());
             }
             DriverMsg::Timeout => self.timer_deadline = None,
-            DriverMsg::Flush => {
-                self.next_flush = DeferredFlush::None;
-                return self.flush(ctx).await;
-            }
+            DriverMsg::Flush => return self.flush(ctx).await,
         }
 
         let next_timeout = self.machine.poll_timeout();
@@ -290,8 +283,9 @@ impl<H: Host> Actor for Driver<H> {
         }
 
         // Flush after the messages that are already queued, so that their outputs are batched.
-        let is_deferred = self.next_flush.defer(ctx, || DriverMsg::Flush);
-        if !is_deferred {
+        if ctx.mailbox_len() > 0 {
+            ctx.after_queued("flush", DriverMsg::Flush);
+        } else {
             deadline::none(self.flush(ctx)).await?;
         }
 
@@ -300,13 +294,6 @@ impl<H: Host> Actor for Driver<H> {
 
     async fn signal(&mut self, signal: Signal, ctx: &mut Context<Self>) -> ActorResult {
         self.host.signal(signal, ctx).await
-    }
-
-    async fn stopped(&mut self, reason: StopReason, ctx: &mut Context<Self>) -> ActorResult {
-        if self.next_flush.is_due_at_stop(&reason) {
-            self.flush(ctx).await?;
-        }
-        Ok(())
     }
 
     fn is_traced(_: &Self::Msg) -> bool {

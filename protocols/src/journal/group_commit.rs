@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use greenroom::{Actor, ActorRef, ActorResult, Context, Reply, StopReason, TrySendError};
+use greenroom::{Actor, ActorRef, ActorResult, Context, Reply, TrySendError};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -14,7 +14,6 @@ use super::offline::check_restore_finished;
 use super::scan::{Page, Scan, Scans};
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 use super::store::JournalError;
-use crate::deferred_flush::DeferredFlush;
 
 /// When more than this many bytes are pending, they are committed without waiting for more writes.
 const MAX_BATCH_BYTES: usize = 8 << 20;
@@ -68,7 +67,6 @@ pub(super) struct GroupCommitWriter<S> {
     pending_ops: Vec<WriteOp>,
     pending_bytes: usize,
     waiters: Vec<WriteWaiter>,
-    next_flush: DeferredFlush,
     /// Whether a [`WriterMsg::Reclaim`] is in the mailbox.
     reclaim_pending: bool,
     /// The first write error. It fails all later writes, because the content of the storage is then
@@ -85,7 +83,6 @@ impl<S: Storage> GroupCommitWriter<S> {
             pending_ops: Vec::new(),
             pending_bytes: 0,
             waiters: Vec::new(),
-            next_flush: DeferredFlush::None,
             reclaim_pending: false,
             failure: None,
             scans: Scans::new(),
@@ -107,11 +104,11 @@ impl<S: Storage> GroupCommitWriter<S> {
         }
         self.waiters.push(waiter);
 
-        let is_deferred = self.next_flush.defer(ctx, || WriterMsg::Flush);
-        if !is_deferred || self.pending_bytes > MAX_BATCH_BYTES {
-            self.flush(ctx).await?;
+        if ctx.mailbox_len() == 0 || self.pending_bytes > MAX_BATCH_BYTES {
+            return self.flush(ctx).await;
         }
 
+        ctx.after_queued("flush", WriterMsg::Flush);
         Ok(())
     }
 
@@ -131,7 +128,10 @@ impl<S: Storage> GroupCommitWriter<S> {
         if let Some(error) = &self.failure {
             ctx.system().fail(JournalError::from(error.clone()));
         } else if !self.reclaim_pending && self.storage.has_garbage() {
-            self.reclaim_pending = ctx.myself().try_tell(WriterMsg::Reclaim).is_ok();
+            // A stop does not wait for the garbage, of which there may be much.
+            let myself = ctx.myself();
+            self.reclaim_pending =
+                !myself.is_stopped() && myself.try_tell(WriterMsg::Reclaim).is_ok();
         }
     }
 
@@ -207,10 +207,7 @@ impl<S: Storage> Actor for GroupCommitWriter<S> {
                 };
                 reply.send(page);
             }
-            WriterMsg::Flush => {
-                self.next_flush = DeferredFlush::None;
-                self.flush(ctx).await?;
-            }
+            WriterMsg::Flush => self.flush(ctx).await?,
             WriterMsg::Reclaim => {
                 self.reclaim_pending = false;
                 if self.failure.is_none() && self.pending_ops.is_empty() {
@@ -227,13 +224,6 @@ impl<S: Storage> Actor for GroupCommitWriter<S> {
             }
         }
 
-        Ok(())
-    }
-
-    async fn stopped(&mut self, reason: StopReason, ctx: &mut Context<Self>) -> ActorResult {
-        if self.next_flush.is_due_at_stop(&reason) {
-            self.flush(ctx).await?;
-        }
         Ok(())
     }
 

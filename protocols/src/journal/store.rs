@@ -159,8 +159,7 @@ impl JournalStore {
         } else {
             system.spawn(name, factory)
         };
-        let writer = spawn.restart(RestartType::Temporary).await?;
-        system.watch_critical(&writer);
+        let writer = spawn.restart(RestartType::Temporary).essential().await?;
 
         Ok(Self {
             writer,

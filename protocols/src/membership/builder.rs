@@ -154,6 +154,7 @@ impl MembershipBuilder {
             let driver = system
                 .spawn(name, factory)
                 .restart(RestartType::Temporary)
+                .essential()
                 .await?;
 
             let membership = Membership {

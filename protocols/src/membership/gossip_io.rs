@@ -147,7 +147,7 @@ impl GossipHost {
         let address = member.address.clone();
 
         let probe = async move { node.connect_to(node.name(), &address).await };
-        ctx.pipe_to_self(probe, move |result| {
+        ctx.pipe_until_stop(probe, move |result| {
             let is_running = matches!(result, Ok(Err(ConnectError::Duplicate { .. })));
             DriverMsg::Host(NameConflictProbe { member, is_running })
         })?;
@@ -186,7 +186,7 @@ impl GossipHost {
             MembershipEvent::NameConflict(member) => {
                 return self.probe_name_conflict(Arc::clone(member), ctx);
             }
-            MembershipEvent::LeaveCompleted => ctx.stop(),
+            MembershipEvent::LeaveCompleted => ctx.drain(),
             _ => {}
         }
 
@@ -228,7 +228,7 @@ impl Host for GossipHost {
         self.node.publish_control(PUBLISHED_NAME, &inbox);
 
         // Leave after a fatal error: the other nodes keep using a node as long as it is a member.
-        ctx.pipe_to_self(ctx.system().failed(), |_| DriverMsg::Input(Input::Leave))?;
+        ctx.pipe_until_stop(ctx.system().failed(), |_| DriverMsg::Input(Input::Leave))?;
         Ok(())
     }
 
@@ -253,7 +253,7 @@ impl Host for GossipHost {
         }
 
         ctx.system().fail(failure);
-        ctx.stop();
+        ctx.drain();
         Ok(None)
     }
 

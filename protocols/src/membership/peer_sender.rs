@@ -116,6 +116,6 @@ impl PeerSender {
 
     #[message]
     fn idle_timeout(&mut self, ctx: &mut Context<Self>) {
-        ctx.stop();
+        ctx.drain();
     }
 }

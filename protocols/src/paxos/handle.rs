@@ -218,8 +218,8 @@ fn spawn<'a>(
         let driver = system
             .spawn(format!("paxos-{name}"), once(Driver::new(register, host)))
             .restart(RestartType::Temporary)
+            .essential()
             .await?;
-        system.watch_critical(&driver);
 
         Ok(driver)
     })

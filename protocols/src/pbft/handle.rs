@@ -183,7 +183,6 @@ impl<A: StateMachine> PbftExt for Pbft<A> {
         };
 
         let actor = spawn(&membership.system, Member { client, replica }, host).await?;
-        membership.system.watch_critical(&actor);
 
         Ok(Self {
             actor,
@@ -231,7 +230,12 @@ fn spawn(
 ) -> BoxFuture<'_, Result<ActorRef<DriverMsg<MemberHost>>, SpawnError>> {
     let name = format!("pbft-{}", host.name);
     let spawn = system.spawn(name, once(Driver::new(member, host)));
-    Box::pin(spawn.restart(RestartType::Temporary).into_future())
+    Box::pin(
+        spawn
+            .restart(RestartType::Temporary)
+            .essential()
+            .into_future(),
+    )
 }
 
 fn undecodable(error: impl fmt::Display) -> StartError {

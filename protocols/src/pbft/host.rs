@@ -152,7 +152,7 @@ impl MemberHost {
 
         let journal = self.journal.clone();
         let write = async move { journal.write(batch).await };
-        ctx.pipe_to_self(write, |result| match result {
+        ctx.pipe_until_stop(write, |result| match result {
             Ok(Ok(())) => DriverMsg::Input(MemberInput::Persisted),
             Ok(Err(error)) => DriverMsg::Host(HostMsg::WriteFailed(error.into())),
             Err(failure) => DriverMsg::Host(HostMsg::WriteFailed(failure)),

@@ -66,6 +66,7 @@ impl GlobalRateLimiter {
             let driver = system
                 .spawn(actor_name, factory)
                 .restart(RestartType::Temporary)
+                .essential()
                 .await?;
 
             let leaving = driver.clone();

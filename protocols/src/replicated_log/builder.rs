@@ -636,7 +636,7 @@ async fn spawn_driver(
         .spawn(name, once(driver))
         .mailbox(|mailbox| mailbox.capacity(MAILBOX_CAPACITY))
         .restart(RestartType::Temporary)
+        .essential()
         .await?;
-    system.watch_critical(&driver);
     Ok(driver)
 }

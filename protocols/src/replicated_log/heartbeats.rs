@@ -129,6 +129,7 @@ impl SharedHeartbeats {
             let actor = system
                 .spawn(name, factory)
                 .restart(RestartType::Temporary)
+                .essential()
                 .await?;
             Ok(Self {
                 actor,

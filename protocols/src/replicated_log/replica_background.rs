@@ -48,7 +48,7 @@ impl ReplicaHost {
 
         let store = snapshots.store.clone();
         let save = store.save(state_machine, release, snapshots.latest_index, index);
-        snapshots.save = Some(ctx.pipe_to_self(save, move |result| match result {
+        snapshots.save = Some(ctx.pipe_until_stop(save, move |result| match result {
             Ok(Err(_)) => DriverMsg::Input(Input::PersistFailed(0)),
             Ok(Ok(saved)) => Background::into_message(Ok(Background::Saved(index, saved))),
             Err(panic) => Background::into_message(Err(panic)),
@@ -151,7 +151,7 @@ impl ReplicaHost {
         // `cleaned_index` is `None` during a removal, so that only one runs at a time.
         if let Some(cleaned) = snapshots.cleaned_index.take_if(|index| *index < last) {
             let remove = snapshots.store.clone().remove_obsolete(latest, Some(last));
-            ctx.pipe_to_self(remove, move |result| {
+            ctx.pipe_until_stop(remove, move |result| {
                 let index = result.and_then(|removed| {
                     let is_done = removed?;
                     Ok(if is_done { last } else { cleaned })
@@ -190,7 +190,7 @@ impl ReplicaHost {
             match step {
                 LoaderStep::Send(message) => self.send_raft(message, ctx)?,
                 LoaderStep::Read(index) => {
-                    ctx.pipe_to_self(self.journal.read_entries(index), move |result| {
+                    ctx.pipe_until_stop(self.journal.read_entries(index), move |result| {
                         let read =
                             result.and_then(|entries| Ok(Background::EntriesRead(index, entries?)));
                         Background::into_message(read)
@@ -209,7 +209,7 @@ impl ReplicaHost {
         ctx: &mut ReplicaContext,
     ) -> ActorResult {
         let read = self.snapshots.store.clone().read_chunk(request.clone());
-        ctx.pipe_to_self(read, move |result| {
+        ctx.pipe_until_stop(read, move |result| {
             if let Ok(Err(StartError::JournalIncomplete(reason))) = result {
                 let damaged = Background::ChunkDamaged(request, Damage::of_file(reason));
                 return Background::into_message(Ok(damaged));
@@ -250,7 +250,7 @@ impl ReplicaHost {
 
         let index = snapshot.last_included.index;
         let load = snapshots.store.clone().restore(snapshot, previous);
-        ctx.pipe_to_self(load, move |result| {
+        ctx.pipe_until_stop(load, move |result| {
             Background::into_message(result.map(|loaded| Background::Restored(index, loaded)))
         })?;
 

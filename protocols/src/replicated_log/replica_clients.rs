@@ -175,7 +175,7 @@ impl ReplicaHost {
                 .await
         };
 
-        ctx.pipe_to_self(request, |result| {
+        ctx.pipe_until_stop(request, |result| {
             let index = match result {
                 Ok(Ok(response)) => response,
                 _ => Err(ProposeError::NoLeader),

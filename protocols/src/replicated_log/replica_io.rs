@@ -273,7 +273,7 @@ impl ReplicaHost {
     /// Spawns a task for each scheduled peer lookup.
     fn spawn_resolves(&mut self, ctx: &mut ReplicaContext) -> ActorResult {
         while let Some((name, resolve)) = self.peers.next_resolve(&ctx.system()) {
-            ctx.pipe_to_self(resolve, |result| {
+            ctx.pipe_until_stop(resolve, |result| {
                 let resolution = result.unwrap_or(Resolution::Unreachable);
                 DriverMsg::Host(ReplicaMsg::PeerResolved(name, resolution))
             })?;
@@ -313,7 +313,7 @@ impl ReplicaHost {
             // Sending the state machine through the mailbox lets heartbeats pass.
             if let Some(state_machine) = self.state_machine.take() {
                 let released = Background::Released(state_machine);
-                ctx.pipe_to_self(ready(released), Background::into_message)?;
+                ctx.pipe_until_stop(ready(released), Background::into_message)?;
             }
         }
 
@@ -658,7 +658,7 @@ impl ReplicaHost {
             ReplicaMsg::Verify(reply) => self.verify(Some(reply), ctx)?,
             ReplicaMsg::TakeSnapshot => self.take_snapshot(ctx)?,
             ReplicaMsg::Damaged => return self.report_damage(raft),
-            ReplicaMsg::SystemFailed => ctx.stop(),
+            ReplicaMsg::SystemFailed => ctx.drain(),
             ReplicaMsg::Background(result) => return self.handle_background(*result, raft, ctx),
             ReplicaMsg::HealthChanged => return Ok(self.update_health(raft)),
             ReplicaMsg::Tick => return self.tick(raft, ctx),
@@ -691,7 +691,7 @@ impl Host for ReplicaHost {
         let publisher = ctx.spawn("event-publisher", move || EventPublisher(events.clone()));
         self.publisher = Some(publisher.await?);
 
-        ctx.pipe_to_self(ctx.system().failed(), |_| {
+        ctx.pipe_until_stop(ctx.system().failed(), |_| {
             DriverMsg::Host(ReplicaMsg::SystemFailed)
         })?;
         self.resolve_initial_members(ctx)?;

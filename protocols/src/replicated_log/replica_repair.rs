@@ -255,7 +255,7 @@ impl ReplicaHost {
             })
         };
 
-        ctx.pipe_to_self(pass, move |result| {
+        ctx.pipe_until_stop(pass, move |result| {
             Background::into_message(result.map(|result| {
                 Background::Verified(Verified {
                     generation,

@@ -267,7 +267,7 @@ impl CoordinatorHost {
             Ok(epoch)
         };
 
-        ctx.pipe_to_self(
+        ctx.pipe_until_stop(
             propose,
             |result: Result<Result<u64, CoordinatorError>, Failure>| match result {
                 Ok(Ok(_)) => DriverMsg::Input(committed),

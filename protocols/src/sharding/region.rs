@@ -68,6 +68,7 @@ impl RegionHost {
         system
             .spawn(actor_name, factory)
             .restart(RestartType::Temporary)
+            .essential()
             .await
     }
 
@@ -127,7 +128,7 @@ impl RegionHost {
             Some((coordinator, grant))
         };
 
-        ctx.pipe_to_self(renew, move |result| {
+        ctx.pipe_until_stop(renew, move |result| {
             let response = result.ok().flatten();
             DriverMsg::Host(RenewalResult { seq, response })
         })?;
@@ -207,7 +208,7 @@ impl Host for RegionHost {
         ctx.system().tolerate_loss::<DriverMsg<Self>>();
 
         // A node that has had a fatal error cannot serve its actors.
-        ctx.pipe_to_self(ctx.system().failed(), |_| {
+        ctx.pipe_until_stop(ctx.system().failed(), |_| {
             DriverMsg::Input(RegionInput::SetWeight(0))
         })?;
 

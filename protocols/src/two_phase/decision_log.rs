@@ -317,7 +317,7 @@ impl DecisionStore {
                     }
                 };
 
-                ctx.pipe_to_self(write, move |result| match result {
+                ctx.pipe_until_stop(write, move |result| match result {
                     Ok(Ok(())) => DriverMsg::Input(CoordinatorInput::Persisted(seq)),
                     Ok(Err(failure)) | Err(failure) => {
                         DriverMsg::Host(CoordinatorMsg::StoreFailed(failure))

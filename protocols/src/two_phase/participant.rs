@@ -272,7 +272,7 @@ impl<P: ResourceManager> ParticipantHost<P> {
         ctx: &mut Context<Driver<Self>>,
     ) -> ActorResult {
         self.tasks_in_flight += 1;
-        ctx.pipe_to_self(task, |result| {
+        ctx.pipe_until_stop(task, |result| {
             DriverMsg::Host(ParticipantMsg::TaskFinished(result.unwrap_or_else(Err)))
         })?;
         Ok(())
@@ -334,7 +334,7 @@ impl<P: ResourceManager> Host for ParticipantHost<P> {
                 if self.tasks_in_flight == 0 && machine.is_idle() {
                     reply.send(());
                 } else {
-                    ctx.pipe_to_self(sleep(IDLE_POLL_INTERVAL), |_| {
+                    ctx.pipe_until_stop(sleep(IDLE_POLL_INTERVAL), |_| {
                         DriverMsg::Host(ParticipantMsg::WaitIdle(reply))
                     })?;
                 }

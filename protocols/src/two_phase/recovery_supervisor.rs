@@ -70,8 +70,8 @@ impl<O: Recover + Sync> RecoverySupervisor<O> {
         let supervisor = system
             .spawn(format!("two-phase-{name}"), new_supervisor)
             .restart(RestartType::Temporary)
+            .essential()
             .await?;
-        system.watch_critical(&supervisor);
 
         Ok(supervisor)
     }

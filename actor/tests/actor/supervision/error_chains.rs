@@ -97,11 +97,11 @@ async fn guarded_ask_keeps_the_cause() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn fatal_error_of_a_critical_actor_keeps_the_cause() {
+async fn fatal_error_of_an_essential_actor_keeps_the_cause() {
     let system = System::new("chains");
     let archive = system.spawn("archive", || Archive(0));
-    let archive = archive.restart(RestartType::Temporary).await.unwrap();
-    system.watch_critical(&archive);
+    let archive = archive.restart(RestartType::Temporary).essential();
+    let archive = archive.await.unwrap();
     archive.ask(|reply| (4, reply)).await.unwrap_err();
 
     let failure = system.failed().await;
