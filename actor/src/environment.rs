@@ -23,12 +23,20 @@ use crate::trace::Tracer;
 use crate::watch_channel;
 use crate::watchdog::{Thresholds, Watchdog};
 
+/// The default of [`SystemBuilder::default_timeout`](crate::SystemBuilder::default_timeout): 5 s.
+///
+/// This is longer than any pause of a healthy actor, and short enough to detect a stuck one before
+/// users notice.
+pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The shared state of one system. Different systems share nothing.
 pub(crate) struct Environment {
     pub(crate) name: String,
     pub(crate) timer_driver: Arc<TimerDriver>,
     pub(crate) watchdog: Arc<Watchdog>,
     pub(crate) dead_letters: DeadLetterSink,
+    /// The timeout of the tells and asks that set none.
+    pub(crate) default_timeout: Duration,
     /// The time a graceful stop may take before the actor is killed.
     pub(crate) stop_grace: Duration,
     /// The time a killed actor may take to reach its next await point before it is abandoned.
@@ -116,6 +124,7 @@ impl Environment {
             watchdog: Watchdog::new(thresholds, &timer_driver),
             timer_driver,
             dead_letters: DeadLetterSink::default(),
+            default_timeout: DEFAULT_TIMEOUT,
             stop_grace,
             kill_grace,
             services: ServiceRegistry::default(),

@@ -227,8 +227,8 @@ impl LockLease {
 /// be between 100 ms and 24 hours. Choose a `ttl` longer than any expected process pause,
 /// such as 10 s. The lease is renewed three times per `ttl`. If it expires, `task` is cancelled.
 ///
-/// The caller's [deadline](Deadline), such as that of an ask being handled, limits the wait and is
-/// visible to `task`. It does not affect the renewal or the release.
+/// The caller's [deadline](Deadline) limits the wait and is visible to `task`. It does not affect
+/// the renewal or the release.
 ///
 /// # Errors
 ///

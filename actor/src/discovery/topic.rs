@@ -22,7 +22,7 @@ pub enum SlowSubscriber {
     /// default, so that a slow subscriber does not delay the publisher.
     #[default]
     Miss,
-    /// The publisher waits for capacity, up to the send timeout of 5 s. After that the subscriber
+    /// The publisher waits for capacity, up to the default timeout. After that the subscriber
     /// misses the message.
     Wait,
     /// The subscriber is unsubscribed. The message is counted and becomes a dead letter.

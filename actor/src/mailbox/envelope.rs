@@ -67,9 +67,9 @@ pub(crate) trait Attachment: Send + Sync {
     }
 
     /// Called before the message's suspended handler is polled again.
-    fn on_resume(&self, environment: &Environment) {
+    fn on_resume(&self) {
         if let Some(inner) = self.inner() {
-            inner.on_resume(environment);
+            inner.on_resume();
         }
     }
 
@@ -79,9 +79,16 @@ pub(crate) trait Attachment: Send + Sync {
             .map_or_else(Criticality::default, |inner| inner.criticality())
     }
 
-    /// Returns the deadline after which the caller stops waiting for the result.
+    /// Returns the deadline that the handler inherits from the caller. A timeout is not one.
     fn deadline(&self, environment: &Environment) -> Option<Deadline> {
         self.inner().and_then(|inner| inner.deadline(environment))
+    }
+
+    /// Returns the time at which the caller of an ask stops waiting. `None` stands for the default
+    /// timeout, from now.
+    #[cfg(feature = "remote")]
+    fn expires_at(&self, environment: &Environment) -> Option<Instant> {
+        self.inner().and_then(|inner| inner.expires_at(environment))
     }
 
     /// Returns the time by which the handler must start, for a message that expects no reply.

@@ -155,7 +155,7 @@ impl<M: Send + 'static> Pool<M> {
     }
 
     /// Sends a clone of `message` to every worker, waiting concurrently for mailbox capacity for up
-    /// to 5 s.
+    /// to the default timeout.
     ///
     /// # Cancel safety
     ///

@@ -46,8 +46,8 @@ impl<M: Send + 'static> ActorRef<M> {
         Arc::clone(&self.inner) as _
     }
 
-    /// Enqueues `message`, waiting up to 5 s for mailbox capacity. Use [`Tell::timeout`] to change
-    /// the timeout.
+    /// Enqueues `message`, waiting for mailbox capacity up to the system's [default
+    /// timeout](crate::SystemBuilder::default_timeout) or the [`Tell::timeout`].
     ///
     /// If the mailbox never makes senders wait, because it is unbounded or drops messages, the
     /// future yields periodically so that a send loop does not starve other tasks.
@@ -102,8 +102,10 @@ impl<M: Send + 'static> ActorRef<M> {
     /// `make_message` builds the message from the `Reply`. It can be an enum variant, such as
     /// `CounterMsg::Get`, or a closure.
     ///
-    /// One timeout of 5 s covers the wait for mailbox capacity and for the reply. Use
-    /// [`Ask::timeout`] to change it. The current task's deadline applies if it is earlier.
+    /// One timeout covers the wait for mailbox capacity and for the reply: the system's [default
+    /// timeout](crate::SystemBuilder::default_timeout) or the [`Ask::timeout`]. It does not affect
+    /// a handler that has started. The current task's deadline applies if it is earlier, and the
+    /// handler inherits that.
     ///
     /// # Errors
     ///

@@ -12,15 +12,17 @@ use greenroom_resilience::{Criticality, Outcome};
 use tokio::task::coop;
 use tokio::time::Instant;
 
-use super::DEFAULT_TIMEOUT;
 use super::current_actor::{self, WaitGuard};
 use super::delivery_traits::{AnyActor, Route, Router, Undelivered};
 use super::error::AskError;
 use super::reply::Reply;
-use super::reply_slot::{AskDeadline, ReplySlot};
+use super::reply_slot::{ReplySlot, TimeLimits};
 use crate::environment::Environment;
 use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation};
 use crate::time::{TimerCallback, TimerId, instant_after};
+
+/// The shortest default timeout whose timer may be armed late, by up to 20 ms.
+const MIN_DEFERRED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The future returned by [`ActorRef::ask`](crate::ActorRef::ask).
 ///
@@ -52,8 +54,10 @@ struct Request<'a, M> {
 }
 
 /// The timeout state of an [`Ask`], independent of its message and reply types.
+#[derive(Default)]
 struct Timing {
-    timeout: Duration,
+    /// `None` for the default timeout of the system.
+    timeout: Option<Duration>,
     /// The caller's own deadline, excluding the timeouts of the resilience pipeline that runs this
     /// ask and enforces them itself. `None` if the ask does not run in a pipeline.
     outer_deadline: Option<OuterDeadline>,
@@ -93,22 +97,20 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
                 stage: Stage::Unsent,
             },
             slot,
-            timing: Timing {
-                timeout: DEFAULT_TIMEOUT,
-                outer_deadline: None,
-                has_waited: false,
-                timer: None,
-                wait_guard: None,
-            },
+            timing: Timing::default(),
         }
     }
 
-    /// Sets the total time to wait for mailbox capacity and the reply. Default: 5 s.
+    /// Sets the total time to wait for mailbox capacity and the reply. Default: the system's
+    /// [default timeout](crate::SystemBuilder::default_timeout).
+    ///
+    /// A message that is still queued by then is never handled. A handler that has started is not
+    /// affected.
     ///
     /// The current task's deadline applies if it is earlier. A zero timeout fails with
     /// [`AskError::ZeroTimeout`].
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timing.timeout = timeout;
+        self.timing.timeout = Some(timeout);
         self
     }
 
@@ -172,16 +174,13 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
     /// timer that all asks share (a deferred wakeup): most replies arrive before it fires, and a
     /// separate timer would be a large part of the cost of an ask.
     fn schedule_timeout(&mut self, cx: &mut Context<'_>) {
-        // With the default timeout and no deadline, arming the timer slightly late is harmless.
-        let has_default_timeout = self.slot.deadline.is_unset();
-        let may_defer = !self.timing.has_waited && has_default_timeout;
-        let is_deferred = may_defer
-            && self
-                .request
-                .route
-                .environment()
-                .timer_driver
-                .defer_wakeup(cx);
+        let environment = self.request.route.environment();
+
+        // With a long default timeout and no deadline, arming the timer slightly late is harmless.
+        let may_defer = !self.timing.has_waited
+            && self.slot.limits.expiry.is_unset()
+            && environment.default_timeout >= MIN_DEFERRED_TIMEOUT;
+        let is_deferred = may_defer && environment.timer_driver.defer_wakeup(cx);
         if !is_deferred {
             self.arm_timer();
         }
@@ -195,7 +194,7 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
         let target = || Arc::clone(&*self.request.route) as _;
         let environment = self.request.route.environment();
         self.timing
-            .arm_timer(environment, &target, &slot.deadline, slot);
+            .arm_timer(environment, &target, &slot.limits, slot);
     }
 
     /// Completes with `error`. Consumes cooperative budget first, so that a loop of refused asks
@@ -245,8 +244,8 @@ impl<M: Send + 'static, R: Send + 'static> Ask<'_, M, R> {
     #[inline(never)]
     fn poll_slow(&mut self, cx: &mut Context<'_>) -> Poll<Result<R, AskError>> {
         if self.request.stage == Stage::Unsent {
-            let deadline = &self.slot.deadline;
-            let sent = self.request.send(&self.slot, deadline, &mut self.timing);
+            let limits = &self.slot.limits;
+            let sent = self.request.send(&self.slot, limits, &mut self.timing);
             if let Err(error) = sent {
                 return self.on_refused(error, cx);
             }
@@ -332,14 +331,14 @@ impl<M> Request<'_, M> {
     fn send(
         &mut self,
         slot: &dyn AnyReplySlot,
-        ask_deadline: &AskDeadline,
+        limits: &TimeLimits,
         timing: &mut Timing,
     ) -> Result<(), AskError> {
         let Some(message) = self.message.take() else {
             return Ok(());
         };
 
-        if timing.timeout.is_zero() {
+        if timing.timeout == Some(Duration::ZERO) {
             return Err(self.refuse(message, AskError::ZeroTimeout));
         }
 
@@ -353,9 +352,8 @@ impl<M> Request<'_, M> {
             self.router = Some(router);
         }
 
-        // The default deadline is computed lazily: reading the clock costs as much as a send.
-        if task_deadline.is_some() || timing.timeout != DEFAULT_TIMEOUT {
-            timing.set_deadline(ask_deadline, task_deadline, self.route.environment());
+        if task_deadline.is_some() || timing.timeout.is_some() {
+            timing.set_limits(limits, task_deadline, self.route.environment());
         }
 
         self.push(message, slot, timing)
@@ -466,15 +464,17 @@ impl Timing {
         &mut self,
         environment: &Environment,
         target: &dyn Fn() -> Arc<dyn AnyActor>,
-        ask_deadline: &AskDeadline,
+        limits: &TimeLimits,
         slot: &dyn AnyReplySlot,
     ) {
         if self.timer.is_none() {
             let expires_at = match self.outer_deadline {
-                None => ask_deadline.instant(environment).unwrap_or_else(|| {
-                    self.set_deadline(ask_deadline, Deadline::current(), environment)
+                None => limits.expiry.get(environment).unwrap_or_else(|| {
+                    let expires_at = self.expiry(Deadline::current(), environment);
+                    limits.expiry.set(expires_at, environment);
+                    expires_at
                 }),
-                Some(OuterDeadline(deadline)) => self.effective_deadline(deadline),
+                Some(OuterDeadline(deadline)) => self.expiry(deadline, environment),
             };
 
             let driver = &environment.timer_driver;
@@ -486,20 +486,31 @@ impl Timing {
         }
     }
 
-    fn set_deadline(
+    /// Records when the caller stops waiting, and which deadline the handler inherits.
+    fn set_limits(
         &self,
-        ask_deadline: &AskDeadline,
-        deadline: Option<Deadline>,
+        limits: &TimeLimits,
+        task_deadline: Option<Deadline>,
         environment: &Environment,
-    ) -> Instant {
-        let expires_at = self.effective_deadline(deadline);
-        ask_deadline.set(expires_at, environment);
-        expires_at
+    ) {
+        // The default expiry is computed lazily: reading the clock costs as much as a send.
+        if task_deadline.is_none() && self.timeout == Some(environment.default_timeout) {
+            return;
+        }
+
+        let expires_at = self.expiry(task_deadline, environment);
+        limits.expiry.set(expires_at, environment);
+
+        // Inside a guarded ask, the task's deadline includes the timeouts of the pipeline.
+        let inherited = self.outer_deadline.map_or(task_deadline, |outer| outer.0);
+        if let Some(deadline) = inherited {
+            limits.deadline.set(deadline.instant(), environment);
+        }
     }
 
-    /// Returns the earlier of `deadline` and the expiry of the timeout, measured from now.
-    fn effective_deadline(&self, deadline: Option<Deadline>) -> Instant {
-        let timeout_at = instant_after(self.timeout);
+    /// Returns the earlier of `deadline` and the end of the timeout, measured from now.
+    fn expiry(&self, deadline: Option<Deadline>, environment: &Environment) -> Instant {
+        let timeout_at = instant_after(self.timeout.unwrap_or(environment.default_timeout));
         deadline.map_or(timeout_at, |deadline| timeout_at.min(deadline.instant()))
     }
 }

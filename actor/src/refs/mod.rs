@@ -38,10 +38,4 @@ pub use service::{ActorService, ServiceAsk};
 pub use sink::ActorSink;
 pub use tell::Tell;
 
-use std::time::Duration;
-
-/// The default time that a tell waits for mailbox capacity and an ask waits for its reply: 5 s.
-///
-/// This is longer than any pause of a healthy actor, and short enough to detect a stuck one before
-/// users notice.
-pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+pub use crate::environment::DEFAULT_TIMEOUT;

@@ -9,12 +9,11 @@ use greenroom_resilience::deadline::Deadline;
 use greenroom_resilience::{Criticality, Outcome};
 use tokio::time::Instant;
 
-use super::DEFAULT_TIMEOUT;
 use super::error::AskError;
 use crate::environment::Environment;
 use crate::mailbox::{Attachment, HandlerStatus, RefusalReason, StartDecision};
 use crate::sync::SpinLock;
-use crate::time::{TimerCallback, instant_after};
+use crate::time::TimerCallback;
 
 /// A destination that an ask's result is forwarded to, instead of being stored for the caller.
 pub(crate) trait ReplySink<R>: Send {
@@ -30,7 +29,7 @@ pub(crate) trait ReplySink<R>: Send {
 /// on whether the timeout or the start of the handler comes first.
 pub(crate) struct ReplySlot<R> {
     stage: AtomicU32,
-    pub(super) deadline: AskDeadline,
+    pub(super) limits: TimeLimits,
     /// The message's criticality, as an index into [`Criticality::ALL`]. Set before it is sent.
     criticality: AtomicU32,
     state: SpinLock<State<R>>,
@@ -103,7 +102,7 @@ impl<R> ReplySlot<R> {
 
         Self {
             stage: AtomicU32::new(stage::QUEUED),
-            deadline: AskDeadline::new(),
+            limits: TimeLimits::default(),
             criticality: AtomicU32::new(Criticality::default() as u32),
             state: SpinLock::new(state),
         }
@@ -124,7 +123,7 @@ impl<R> ReplySlot<R> {
                 return Err(value);
             }
 
-            self.deadline.mark_replied();
+            self.limits.deadline.clear();
             self.complete(&mut state, Ok(value))
         };
 
@@ -180,7 +179,7 @@ impl<R> ReplySlot<R> {
                     Notification::Noop
                 }
                 (Phase::Waiting, _) => {
-                    self.deadline.mark_replied();
+                    self.limits.deadline.clear();
                     self.complete(&mut state, Err(AskError::NoReply))
                 }
                 _ => Notification::Noop,
@@ -332,12 +331,7 @@ impl<R: Send> Attachment for ReplySlot<R> {
         }
     }
 
-    fn on_resume(&self, environment: &Environment) {
-        if self.deadline.is_unset() {
-            self.deadline
-                .set(instant_after(DEFAULT_TIMEOUT), environment);
-        }
-
+    fn on_resume(&self) {
         // Fails harmlessly if the ask is already closed.
         self.try_advance(stage::RELEASED, stage::RUNNING);
     }
@@ -348,7 +342,12 @@ impl<R: Send> Attachment for ReplySlot<R> {
 
     #[inline]
     fn deadline(&self, environment: &Environment) -> Option<Deadline> {
-        self.deadline.deadline(environment)
+        self.limits.deadline.get(environment).map(Deadline::at)
+    }
+
+    #[cfg(feature = "remote")]
+    fn expires_at(&self, environment: &Environment) -> Option<Instant> {
+        self.limits.expiry.get(environment)
     }
 
     fn on_poll_end(&self, status: &HandlerStatus) {
@@ -405,60 +404,45 @@ impl<R: Send> TimerCallback for ReplySlot<R> {
     }
 }
 
-/// The deadline of one ask, in nanoseconds since the system was created. The caller sets it and the
-/// handler's task reads it.
+/// The time limits of one ask, which its caller sets.
+#[derive(Default)]
+pub(super) struct TimeLimits {
+    /// The time at which the caller stops waiting. With the default timeout and no deadline, it is
+    /// unset until the caller arms its timer.
+    pub(super) expiry: AtomicInstant,
+    /// The deadline that the handler inherits, until it has replied.
+    pub(super) deadline: AtomicInstant,
+}
+
+/// An optional instant, in nanoseconds since the system was created, or 0 if it is unset.
 ///
-/// An atomic, because it is read on every poll of the handler. Relaxed ordering suffices, because
-/// it guards no other data.
-#[derive(Debug)]
-pub(super) struct AskDeadline(AtomicU64);
+/// An atomic, because a deadline is read on every poll of the handler. Relaxed ordering suffices,
+/// because it guards no other data.
+#[derive(Default)]
+pub(super) struct AtomicInstant(AtomicU64);
 
-/// The `AskDeadline` value for a deadline that has not been computed yet.
-const UNSET: u64 = 0;
-/// The `AskDeadline` value once the reply is sent: the deadline no longer applies to the handler.
-const REPLIED: u64 = u64::MAX;
-
-impl AskDeadline {
-    const fn new() -> Self {
-        Self(AtomicU64::new(UNSET))
-    }
-
+impl AtomicInstant {
     pub(super) fn set(&self, instant: Instant, environment: &Environment) {
-        let nanos = instant
-            .saturating_duration_since(environment.origin)
-            .as_nanos();
-        let nanos = u64::try_from(nanos)
-            .unwrap_or(u64::MAX)
-            .clamp(UNSET + 1, REPLIED - 1);
-
-        // Do not overwrite `REPLIED`: the reply may already have been sent.
-        let update = |current| (current != REPLIED).then_some(nanos);
-        let _ = self
-            .0
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, update);
+        let elapsed = instant.saturating_duration_since(environment.origin);
+        let nanos = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
+        self.0.store(nanos.max(1), Ordering::Relaxed);
     }
 
-    /// Returns the deadline, or `None` if it is unset or the reply has been sent.
-    pub(super) fn instant(&self, environment: &Environment) -> Option<Instant> {
+    #[inline]
+    pub(super) fn get(&self, environment: &Environment) -> Option<Instant> {
         match self.0.load(Ordering::Relaxed) {
-            UNSET | REPLIED => None,
+            0 => None,
             nanos => environment.origin.checked_add(Duration::from_nanos(nanos)),
         }
     }
 
-    /// Returns the deadline that applies to the handler.
     #[inline]
-    pub(super) fn deadline(&self, environment: &Environment) -> Option<Deadline> {
-        self.instant(environment).map(Deadline::at)
-    }
-
     pub(super) fn is_unset(&self) -> bool {
-        self.0.load(Ordering::Relaxed) == UNSET
+        self.0.load(Ordering::Relaxed) == 0
     }
 
-    /// Clears the deadline once the reply has been sent.
     #[inline]
-    fn mark_replied(&self) {
-        self.0.store(REPLIED, Ordering::Relaxed);
+    fn clear(&self) {
+        self.0.store(0, Ordering::Relaxed);
     }
 }

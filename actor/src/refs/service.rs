@@ -33,7 +33,7 @@ impl<M: Send + 'static> ActorRef<M> {
     ///
     /// # Errors
     ///
-    /// Calls fail like an [`ask`](Self::ask) with a timeout of 5 s. `poll_ready` returns
+    /// Calls fail like an [`ask`](Self::ask) with the default timeout. `poll_ready` returns
     /// [`AskError::Stopped`] once the actor has stopped.
     ///
     /// # Examples

@@ -13,7 +13,6 @@ use futures::task::AtomicWaker;
 use greenroom_resilience::Criticality;
 use tokio::time::Instant;
 
-use super::DEFAULT_TIMEOUT;
 use super::current_actor::{self, WaitGuard};
 use super::delivery_traits::{AnyActor, Deliver, Route, Router, Undelivered};
 use super::error::{SendError, TrySendError};
@@ -56,7 +55,8 @@ struct Extras<M> {
 /// A tell's send options and the state of its wait for mailbox capacity. Separate from [`Extras`]
 /// because it does not depend on the message type.
 struct WaitState {
-    timeout: Duration,
+    /// `None` for the default timeout of the system.
+    timeout: Option<Duration>,
     deadline: Option<Duration>,
     criticality: Option<Criticality>,
     /// The time at which the mailbox was first found full. The timeout is measured from here.
@@ -79,7 +79,7 @@ impl<M> Default for Extras<M> {
 impl Default for WaitState {
     fn default() -> Self {
         Self {
-            timeout: DEFAULT_TIMEOUT,
+            timeout: None,
             deadline: None,
             criticality: None,
             waiting_since: None,
@@ -103,9 +103,9 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
     /// Sets how long to wait for mailbox capacity. A zero timeout fails with
     /// [`SendError::ZeroTimeout`].
     ///
-    /// Default: 5 s, which a healthy actor never reaches but which detects a stuck one.
+    /// Default: the system's [default timeout](crate::SystemBuilder::default_timeout).
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.extras_mut().wait.timeout = timeout;
+        self.extras_mut().wait.timeout = Some(timeout);
         self
     }
 
@@ -231,7 +231,7 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
                 return self.poll_reservation(cx);
             }
 
-            if extras.wait.timeout.is_zero() {
+            if extras.wait.timeout == Some(Duration::ZERO) {
                 return Poll::Ready(Err(self.fail(SendError::ZeroTimeout)));
             }
 
@@ -367,7 +367,7 @@ impl WaitState {
     }
 
     fn poll_timeout(&mut self, target: &dyn AnyActor, cx: &Context<'_>) -> Poll<()> {
-        let timeout = self.timeout;
+        let timeout = self.timeout.unwrap_or(target.environment().default_timeout);
         let since = self.waiting_since;
         let (_, signal) = self.timer.get_or_insert_with(|| {
             let signal = Arc::new(TimeoutSignal::default());

@@ -248,8 +248,10 @@ impl InboundQueue {
         scope.loss_count = batch.loss_count;
 
         let (decoded, mut scope) = scope.decode_with(body, decode);
-        let inner = metadata
-            .map(|metadata| metadata.into_attachment(batch.sent_at, scope.attachment.take()));
+        let inner = metadata.map(|metadata| {
+            let reply = scope.attachment.take();
+            metadata.into_attachment(batch.sent_at, scope.time_to_deadline, reply)
+        });
         let attachment = match scope.trace {
             Some(trace) => Some(with_cause(Cause::Detached(trace), inner)),
             None => inner,

@@ -63,6 +63,12 @@ impl RemoteRef {
         };
         scope.descriptors.extend(trace.map(Descriptor::Trace));
 
+        let deadline = attachment.and_then(|attachment| attachment.deadline(self.environment()));
+        if let Some(deadline) = deadline {
+            let micros = u64::try_from(deadline.remaining().as_micros()).unwrap_or(u64::MAX);
+            scope.descriptors.push_back(Descriptor::Deadline(micros));
+        }
+
         scope
     }
 

@@ -6,9 +6,7 @@
 //! hooks are suspended. The parent's task makes the decision here, and the child's task executes
 //! it.
 //!
-//! A handler is polled under the deadline of its ask. An ask with the default timeout and no
-//! enclosing deadline does not read the clock when it is sent, which saves a tenth of its cost. The
-//! deadline is computed on the handler's second poll instead; no nested ask can expire before then.
+//! A handler is polled under the deadline of its caller, if the caller has one.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -75,7 +73,7 @@ impl TaskCore {
         let environment = self.cell.environment();
 
         if self.current.has_suspended {
-            attachment.on_resume(environment);
+            attachment.on_resume();
         }
 
         attachment.deadline(environment)
@@ -140,7 +138,7 @@ fn poll_control(
 
     // Attribute the effects of dropping the hook, such as dropping its reply, to this poll.
     if let Some(attachment) = attachment {
-        attachment.on_resume(cell.environment());
+        attachment.on_resume();
     }
 
     Poll::Ready(interrupt)

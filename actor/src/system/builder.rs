@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use super::system::System;
-use crate::environment::{Environment, WallClock};
+use crate::environment::{DEFAULT_TIMEOUT, Environment, WallClock};
 use crate::process::TaskSpawner;
 use crate::supervision::Strategy;
 use crate::trace::{Propagator, Tracer};
@@ -30,6 +30,7 @@ pub struct SystemBuilder {
     seed: Option<[u8; 32]>,
     wall_clock: WallClock,
     tracer: Tracer,
+    default_timeout: Duration,
     stop_grace: Duration,
     kill_grace: Duration,
     thresholds: Thresholds,
@@ -45,6 +46,7 @@ impl SystemBuilder {
             seed: None,
             wall_clock: WallClock::default(),
             tracer: Tracer::default(),
+            default_timeout: DEFAULT_TIMEOUT,
             stop_grace: Duration::from_secs(5),
             kill_grace: Duration::from_secs(5),
             thresholds: Thresholds::default(),
@@ -69,6 +71,16 @@ impl SystemBuilder {
     /// Sets the source of [`System::wall_time`]. Default: [`SystemTime::now`].
     pub fn wall_clock(mut self, now: impl Fn() -> SystemTime + Send + Sync + 'static) -> Self {
         self.wall_clock = WallClock(Box::new(now));
+        self
+    }
+
+    /// Sets how long a tell waits for mailbox capacity, and an ask for its reply, unless the call
+    /// has a timeout of its own. Default: [5 s](DEFAULT_TIMEOUT). The minimum is 1 ms, and
+    /// `Duration::MAX` disables the timeout.
+    ///
+    /// It applies to the references that this system creates, including those to remote actors.
+    pub fn default_timeout(mut self, timeout: Duration) -> Self {
+        self.default_timeout = timeout.max(Duration::from_millis(1));
         self
     }
 
@@ -165,6 +177,7 @@ impl SystemBuilder {
         );
         environment.wall_clock = self.wall_clock;
         environment.tracer = self.tracer;
+        environment.default_timeout = self.default_timeout;
         environment.shutdown_on_fatal_error = self.shutdown_on_fatal_error;
 
         System::from_environment(&Arc::new(environment), self.strategy)

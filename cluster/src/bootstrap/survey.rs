@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use greenroom::remote::{ConnectError, Node, Peer, RemoteMessage};
-use greenroom::{ActorRef, Failure, Reply};
+use greenroom::{ActorRef, DEFAULT_TIMEOUT, Failure, Reply};
 use greenroom_protocols::replicated_log::NodeName;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -203,6 +203,6 @@ async fn ask_all_at(node: &Node, address: &str) -> Result<Vec<(NodeName, Answer)
 
 async fn ask(peer: Peer) -> Result<(NodeName, Answer), Failure> {
     let actor: ActorRef<Request> = peer.lookup(PUBLISHED_NAME).await?;
-    let status = actor.ask(Request::Status).await?;
+    let status = actor.ask(Request::Status).timeout(DEFAULT_TIMEOUT).await?;
     Ok((peer.name().parse()?, Answer { actor, status }))
 }

@@ -530,7 +530,7 @@ fn handler_runs_under_the_deadline_of_its_caller_on_any_node() {
         for node in 0..3 {
             let counter = sim.node(node).await.counters.get("a");
             counter.value().await.expect("the entity is loaded");
-            let left = counter.time_left().timeout(ms(3_000)).await;
+            let left = Deadline::after(ms(3_000)).scope(counter.time_left()).await;
             assert!(
                 matches!(left, Ok(Some(left)) if (ms(2_000)..=ms(3_005)).contains(&left)),
                 "{left:?}"

@@ -322,14 +322,19 @@ fn type_runs_only_on_the_nodes_that_host_it() {
 }
 
 #[test]
-fn handler_runs_under_the_deadline_of_its_ask_on_any_node() {
+fn handler_runs_under_the_deadline_of_its_caller_on_any_node() {
     workers(3, 8, |options| options).run(0..1, async |sim| {
         let client = settled(sim).await;
         for node in 0..3 {
             let worker = client.worker(client.key_on(node).await);
-            let left = worker
-                .time_left()
-                .timeout(ms(3_000))
+            let left = worker.time_left().timeout(ms(3_000)).await;
+            assert!(
+                matches!(left, Ok(None)),
+                "a timeout is no deadline: {left:?}"
+            );
+
+            let left = Deadline::after(ms(3_000))
+                .scope(worker.time_left())
                 .await
                 .expect("an answer");
             assert!(

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use greenroom::DEFAULT_TIMEOUT;
 use greenroom::prelude::*;
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::{
@@ -64,7 +65,8 @@ async fn query_bootstrap_state(
     name: NodeName,
 ) -> Result<BootstrapState, Failure> {
     let channels = resolver(name).await?;
-    Ok(channels.data.ask(ReplicaRpc::Identify).await?)
+    let identify = channels.data.ask(ReplicaRpc::Identify);
+    Ok(identify.timeout(DEFAULT_TIMEOUT).await?)
 }
 
 /// Polls the other `members` until the initial state of this replica's journal is known. Fails if

@@ -18,8 +18,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::{Either, select};
-use greenroom::Failure;
 use greenroom::remote::{Node, ReconnectingRef};
+use greenroom::{DEFAULT_TIMEOUT, Failure};
 use greenroom_protocols_core::raft::GroupId;
 use greenroom_resilience::Deadline;
 use parking_lot::Mutex;
@@ -171,7 +171,8 @@ impl Client {
         call: ProxyCall,
     ) -> Result<Result<Bytes, ProposeError>, Failure> {
         let server = voter.server.resolve().await?;
-        let (leader, result) = server.ask(|reply| Request(call, reply)).await?;
+        let request = server.ask(|reply| Request(call, reply));
+        let (leader, result) = request.timeout(DEFAULT_TIMEOUT).await?;
         if let Some(leader) = leader {
             self.follow(&leader);
         }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, Either, select};
 use futures::{FutureExt, TryFutureExt};
 use greenroom::codec::CodecError;
-use greenroom::{ActorRef, AskError, Outcome, Reply, System, Topic};
+use greenroom::{ActorRef, AskError, DEFAULT_TIMEOUT, Outcome, Reply, System, Topic};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::Health;
 use greenroom_protocols_core::raft::{Configuration, GroupId, Input, MemberKind, ReplicaId};
@@ -211,7 +211,8 @@ impl RaftHandle {
     ) -> BoxFuture<'_, Result<R, ProposeError>> {
         let request = self
             .driver
-            .ask(|reply| DriverMsg::Host(make_message(reply)));
+            .ask(|reply| DriverMsg::Host(make_message(reply)))
+            .timeout(DEFAULT_TIMEOUT);
         Box::pin(request.unwrap_or_else(|error| match self.halted.get() {
             Some(cause) => Err(ProposeError::Halted(cause.clone())),
             None => Err(map_ask_error(&error)),

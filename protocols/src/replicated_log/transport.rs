@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use greenroom::remote::{Node, ReconnectingRef, RemoteLookupError, RemoteMessage, ResolveError};
-use greenroom::{ActorRef, Failure, System, TrySendError};
+use greenroom::{ActorRef, DEFAULT_TIMEOUT, Failure, System, TrySendError};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::{Configuration, GroupId};
 use parking_lot::Mutex;
@@ -268,7 +268,7 @@ impl Peers {
             if let Ok(channels) = resolver(target).await
                 // Do not cache an uninitialized peer: another actor replaces it after bootstrap.
                 && let Ok(BootstrapState::Initialized(info)) =
-                    channels.data.ask(ReplicaRpc::Identify).await
+                    channels.data.ask(ReplicaRpc::Identify).timeout(DEFAULT_TIMEOUT).await
             {
                 let Opaque((peer_group, theirs)) = info;
 

@@ -98,13 +98,13 @@ where
     R: Send + 'static,
     F: MakeMessage<M, R>,
 {
-    /// Sets the total time that each attempt waits for mailbox capacity and the reply. Default: 5
-    /// s.
+    /// Sets the total time that each attempt waits for mailbox capacity and the reply. Default:
+    /// the system's [default timeout](crate::SystemBuilder::default_timeout).
     ///
     /// The pipeline's timeouts and the task's deadline apply if they expire earlier.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.call = self.call.map_parts(|mut parts| {
-            parts.attempts.timeout = timeout;
+            parts.attempts.timeout = Some(timeout);
             parts
         });
         self

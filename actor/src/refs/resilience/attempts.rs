@@ -20,7 +20,6 @@ use greenroom_resilience::{Classification, Criticality, Outcome};
 
 use super::guarded_ref::GuardedRef;
 use super::make_message::MakeMessage;
-use crate::refs::DEFAULT_TIMEOUT;
 use crate::refs::ask::{Ask, OuterDeadline};
 use crate::refs::error::{AskError, SendError};
 use crate::refs::reply::Reply;
@@ -33,7 +32,7 @@ use crate::refs::tell::Tell;
 pub(super) struct MakeAsk<'a, M: 'static, R: Send + 'static, F> {
     guarded: &'a GuardedRef<M>,
     make_message: F,
-    pub(super) timeout: Duration,
+    pub(super) timeout: Option<Duration>,
     pub(super) criticality: Criticality,
     pub(super) outer_deadline: OuterDeadline,
     /// The previous attempt's ask, kept so that a retry can resend it if its message was never
@@ -49,7 +48,7 @@ impl<'a, M: Send + 'static, R: Send + 'static, F: MakeMessage<M, R>> MakeAsk<'a,
         Self {
             guarded,
             make_message,
-            timeout: DEFAULT_TIMEOUT,
+            timeout: None,
             criticality: Criticality::default(),
             outer_deadline: OuterDeadline(None),
             unsent: None,
@@ -94,10 +93,13 @@ where
             }),
         };
 
-        let ask = ask
-            .timeout(self.timeout)
+        let mut ask = ask
             .criticality(self.criticality)
             .with_outer_deadline(self.outer_deadline);
+        if let Some(timeout) = self.timeout {
+            ask = ask.timeout(timeout);
+        }
+
         AskAttempt {
             ask: Some(ask),
             target_stopped: false,
@@ -144,7 +146,7 @@ impl<M: Send + 'static, R: Send + 'static> Future for AskAttempt<'_, M, R> {
 pub(super) struct MakeTell<'a, M: 'static> {
     guarded: &'a GuardedRef<M>,
     message: Option<M>,
-    pub(super) timeout: Duration,
+    pub(super) timeout: Option<Duration>,
     pub(super) deadline: Option<Duration>,
     pub(super) criticality: Criticality,
     /// Whether an attempt waits if the mailbox is full.
@@ -158,7 +160,7 @@ impl<'a, M: Send + 'static> MakeTell<'a, M> {
         Self {
             guarded,
             message: Some(message),
-            timeout: DEFAULT_TIMEOUT,
+            timeout: None,
             deadline: None,
             criticality: Criticality::default(),
             wait_for_capacity: true,
@@ -193,8 +195,8 @@ impl<'a, M: Send + 'static> MakeAttempt<(), SendError<()>> for MakeTell<'a, M> {
         self.guarded.report_utilization();
 
         let mut tell = Tell::new(self.guarded.route(), message);
-        if self.timeout != DEFAULT_TIMEOUT {
-            tell = tell.timeout(self.timeout);
+        if let Some(timeout) = self.timeout {
+            tell = tell.timeout(timeout);
         }
 
         if self.criticality != Criticality::default() {

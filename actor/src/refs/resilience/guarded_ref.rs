@@ -38,7 +38,8 @@ impl<M: Send + 'static> ActorRef<M> {
     /// is retried only if the pipeline is idempotent and the message can be rebuilt, which requires
     /// a `#[message(idempotent)]` call method or [`ask_retryable`](GuardedRef::ask_retryable).
     ///
-    /// The pipeline's timeouts set the deadline of each ask, which propagates with the message.
+    /// Like the timeout of an ask, the pipeline's timeouts limit the caller's wait and the time in
+    /// the queue. They do not affect a handler that has started.
     ///
     /// ```
     /// # use std::time::Duration;

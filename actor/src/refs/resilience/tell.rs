@@ -50,9 +50,10 @@ impl<'a, M: Send + 'static> GuardedTell<'a, M> {
         Self { guarded, call }
     }
 
-    /// Sets how long each attempt waits for mailbox capacity. Default: 5 s.
+    /// Sets how long each attempt waits for mailbox capacity. Default: the system's [default
+    /// timeout](crate::SystemBuilder::default_timeout).
     pub fn timeout(self, timeout: Duration) -> Self {
-        self.configure(|attempts| attempts.timeout = timeout)
+        self.configure(|attempts| attempts.timeout = Some(timeout))
     }
 
     /// Discards the message if its handler has not started within `deadline` after it was enqueued.

@@ -10,9 +10,8 @@ use tokio::time::Instant;
 
 use crate::environment::Environment;
 use crate::mailbox::{Attachment, StartDecision};
-use crate::refs::DEFAULT_TIMEOUT;
 use crate::remote::wire::MessageMetadata;
-use crate::time::instant_after;
+use crate::time::saturating_instant_add;
 
 impl MessageMetadata {
     /// Builds the metadata of an outgoing message. `reply_id` is set if the message is an ask.
@@ -21,15 +20,13 @@ impl MessageMetadata {
         reply_id: Option<u64>,
         environment: &Environment,
     ) -> Self {
+        let time_until = |instant: Instant| instant.saturating_duration_since(Instant::now());
         let timeout = match reply_id {
             Some(_) => {
-                let deadline = attachment.deadline(environment);
-                Some(deadline.map_or(DEFAULT_TIMEOUT, |deadline| deadline.remaining()))
+                let expires_at = attachment.expires_at(environment);
+                Some(expires_at.map_or(environment.default_timeout, time_until))
             }
-            None => {
-                let deadline = attachment.start_deadline();
-                deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))
-            }
+            None => attachment.start_deadline().map(time_until),
         };
 
         Self {
@@ -42,32 +39,36 @@ impl MessageMetadata {
         }
     }
 
-    /// Converts received metadata into the `Attachment` that carries a message's deadline and
-    /// criticality through the local mailbox. The timeout counts from `sent_at`.
+    /// Returns the end of the timeout of a message that was sent at `sent_at`.
+    pub(in crate::remote) fn expires_at(self, sent_at: Instant) -> Option<Instant> {
+        let timeout = Duration::from_micros(self.timeout_micros?.get());
+        Some(saturating_instant_add(sent_at, timeout))
+    }
+
+    /// Converts received metadata into the `Attachment` that carries a message's time limits and
+    /// criticality through the local mailbox. The timeout, and the time that was left until the
+    /// caller's deadline, count from `sent_at`.
     pub(in crate::remote) fn into_attachment(
         self,
         sent_at: Instant,
+        time_to_deadline: Option<Duration>,
         reply: Option<Arc<dyn Attachment>>,
     ) -> Arc<dyn Attachment> {
-        let deadline = self.timeout_micros.map(|timeout| {
-            let timeout = Duration::from_micros(timeout.get());
-            sent_at
-                .checked_add(timeout)
-                .unwrap_or_else(|| instant_after(timeout))
-        });
-
         Arc::new(RemoteAttachment {
             reply,
-            deadline,
+            expires_at: self.expires_at(sent_at),
+            deadline: time_to_deadline.map(|left| saturating_instant_add(sent_at, left)),
             criticality: self.criticality.into(),
         })
     }
 }
 
 /// The context that accompanies a message from the peer through the mailbox. The sender's timer
-/// does not run on this node, so the deadline is checked when the handler is about to start.
+/// does not run on this node, so the timeout is checked when the handler is about to start.
 struct RemoteAttachment {
     reply: Option<Arc<dyn Attachment>>,
+    expires_at: Option<Instant>,
+    /// The deadline that the handler of an ask inherits.
     deadline: Option<Instant>,
     criticality: Criticality,
 }
@@ -78,8 +79,8 @@ impl Attachment for RemoteAttachment {
     }
 
     fn on_start(&self, instance: u32) -> StartDecision {
-        match self.deadline {
-            Some(deadline) if Instant::now() >= deadline => StartDecision::Expired,
+        match self.expires_at {
+            Some(expires_at) if Instant::now() >= expires_at => StartDecision::Expired,
             _ => self
                 .inner()
                 .map_or(StartDecision::Proceed, |inner| inner.on_start(instance)),
@@ -87,7 +88,11 @@ impl Attachment for RemoteAttachment {
     }
 
     fn start_deadline(&self) -> Option<Instant> {
-        self.deadline
+        self.expires_at
+    }
+
+    fn expires_at(&self, _environment: &Environment) -> Option<Instant> {
+        self.expires_at
     }
 
     fn criticality(&self) -> Criticality {

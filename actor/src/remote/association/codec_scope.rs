@@ -10,6 +10,7 @@ use std::fmt::Display;
 use std::mem;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -108,6 +109,8 @@ pub(in crate::remote) struct CodecScope {
     pub(in crate::remote) loss_count: u64,
     /// When decoding, the trace context in which the message was sent.
     pub(in crate::remote) trace: Option<TraceParent>,
+    /// When decoding, the time that was left until the caller's deadline when the ask was sent.
+    pub(in crate::remote) time_to_deadline: Option<Duration>,
     /// The metadata and callbacks that accompany the message through a mailbox. When decoding, it
     /// is set once the reply of an ask is decoded.
     pub(in crate::remote) attachment: Option<Arc<dyn Attachment>>,
@@ -139,6 +142,7 @@ impl CodecScope {
             ask_reply_id: None,
             loss_count: association.inbound_asks.loss_count(),
             trace: None,
+            time_to_deadline: None,
             attachment: None,
             is_reading: false,
             #[cfg(feature = "testkit")]
@@ -244,6 +248,11 @@ impl CodecScope {
 
         if let Some(Descriptor::Trace(trace)) = self.descriptors.front() {
             self.trace = Some(*trace);
+            self.descriptors.pop_front();
+        }
+
+        if let Some(Descriptor::Deadline(micros)) = self.descriptors.front() {
+            self.time_to_deadline = Some(Duration::from_micros(*micros));
             self.descriptors.pop_front();
         }
 

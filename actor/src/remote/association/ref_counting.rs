@@ -172,7 +172,7 @@ impl Association {
                     self.imports.lock().rollback_sent_ref(export_id);
                     self.release_import(*export_id);
                 }
-                Descriptor::Trace(_) => {}
+                Descriptor::Trace(_) | Descriptor::Deadline(_) => {}
             }
         }
     }

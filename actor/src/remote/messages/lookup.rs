@@ -8,7 +8,7 @@ use thiserror::Error;
 use super::directory_protocol::{DirectoryMsg, LookupFailure};
 use super::remote_message::{RemoteMessage, TypeName};
 use super::versions::Versions;
-use crate::refs::{ActorRef, AskError};
+use crate::refs::{ActorRef, AskError, DEFAULT_TIMEOUT};
 use crate::remote::association::Association;
 
 /// The peer on which an actor is looked up.
@@ -72,7 +72,7 @@ async fn lookup_on<M: RemoteMessage>(
         reply,
     };
 
-    directory.ask(request).await
+    directory.ask(request).timeout(DEFAULT_TIMEOUT).await
 }
 
 /// The error of [`Peer::lookup`](crate::remote::Peer::lookup).

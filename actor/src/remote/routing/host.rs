@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
-use greenroom_resilience::deadline::Deadline;
 use tokio::time::Instant;
 use tracing::Span;
 
@@ -14,8 +13,9 @@ use super::handoff::Handoff;
 use super::router::Router;
 use crate::environment::Environment;
 use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation, StartDecision};
-use crate::refs::{ActorRef, DEFAULT_TIMEOUT, Undelivered};
+use crate::refs::{ActorRef, Undelivered};
 use crate::remote::messages::routed::Routed;
+use crate::time::saturating_instant_add;
 use crate::tree::AnyCell;
 
 /// The fraction of an ask's remaining time that it may spend waiting for its actor. With all of
@@ -376,9 +376,13 @@ pub(super) fn take_expired<T>(queue: &mut VecDeque<Queued<T>>) -> VecDeque<Queue
 /// Makes an ask expire unless its handler starts within [`QUEUE_SHARE`] of its remaining time.
 fn limit_wait<M>(envelope: &mut Envelope<M>, environment: &Environment) {
     if let Some(inner) = envelope.attachment.take() {
-        let deadline = inner.deadline(environment);
-        let remaining = deadline.map_or(DEFAULT_TIMEOUT, Deadline::remaining);
-        let start_by = Instant::now() + remaining.mul_f64(QUEUE_SHARE);
+        let now = Instant::now();
+        let remaining = match inner.expires_at(environment) {
+            Some(expires_at) => expires_at.saturating_duration_since(now),
+            None => environment.default_timeout,
+        };
+
+        let start_by = saturating_instant_add(now, remaining.mul_f64(QUEUE_SHARE));
         envelope.attachment = Some(Arc::new(StartBy { start_by, inner }));
     }
 }

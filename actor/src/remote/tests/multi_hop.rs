@@ -35,13 +35,15 @@ async fn remaining_deadline_propagates_across_hops() {
     let remote = spawn_counter(&pair.remote.system, "there", 4).await;
     let target = spawn_counter(&third.system, "far", 4).await;
     let relayed = relayed_ref(&pair, &target, &third).await;
-    let remaining = relayed.ask(Msg::TimeLeft).timeout(ms(1_000)).await;
+    let remaining = Deadline::after(ms(1_000))
+        .scope(relayed.ask(Msg::TimeLeft))
+        .await;
     let remaining = remaining.expect("the ask succeeds");
     assert!((900..=1_000).contains(&remaining), "{remaining} ms");
 
     let remaining = remote.ask(|reply| Msg::TimeLeftOf(relayed, 300, reply));
-    let remaining = remaining
-        .timeout(ms(1_000))
+    let remaining = Deadline::after(ms(1_000))
+        .scope(remaining)
         .await
         .expect("the ask succeeds");
     assert!((600..=700).contains(&remaining), "{remaining} ms");

@@ -65,7 +65,7 @@ impl ExportId {
 }
 
 /// An entry in the list that precedes an encoded message: one of its replies or actor references,
-/// or its trace context. It is meaningful only within one association.
+/// its trace context or its deadline. It is meaningful only within one association.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::remote) enum Descriptor {
     /// A reply, identified by the ID under which its result is sent back.
@@ -77,6 +77,9 @@ pub(in crate::remote) enum Descriptor {
     /// The trace context in which the message was sent. If present, it is the first entry of the
     /// list that precedes the message.
     Trace(TraceParent),
+    /// The microseconds left until the deadline that the handler of an ask inherits. If present, it
+    /// precedes all replies and references.
+    Deadline(u64),
 }
 
 /// The operation that a packet requests from its receiver.

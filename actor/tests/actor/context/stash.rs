@@ -229,7 +229,8 @@ async fn stashed_ask(
         settle().await;
     };
 
-    let (response, ()) = tokio::join!(stasher.ask(ask).timeout(timeout), open);
+    let ask = Deadline::after(timeout).scope(stasher.ask(ask));
+    let (response, ()) = tokio::join!(ask, open);
     (response, system)
 }
 

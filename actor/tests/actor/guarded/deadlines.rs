@@ -1,8 +1,8 @@
-//! Deadlines propagate with asks and bound nested asks, but do not apply to tells.
+//! Deadlines propagate with asks and bound nested asks, but do not apply to tells. Timeouts do not
+//! propagate.
 
 use std::time::Duration;
 
-use futures::FutureExt;
 use greenroom::prelude::*;
 use greenroom::{DeadLetterReason, GuardedCause};
 use greenroom_resilience::Outcome;
@@ -71,63 +71,38 @@ async fn spawn_proxy(system: &System, shop: &ActorRef<ShopMsg>) -> ActorRef<Prox
 }
 
 #[tokio::test(start_paused = true)]
-async fn handler_runs_under_the_deadline_of_its_ask() {
+async fn handler_inherits_a_deadline_but_no_timeout() {
     let system = System::new("deadlines");
     let (shop, _gate) = spawn_shop(&system, 8).await;
     let proxy = spawn_proxy(&system, &shop).await;
-    let remaining = proxy
-        .ask(ProxyMsg::GetRemaining)
-        .timeout(ms(100))
-        .await
-        .unwrap();
-    assert_eq!(remaining, (Some(ms(100)), Some(ms(90))));
+    let pipeline = build(pipeline_builder().timeout(ms(40)).attempt_timeout(ms(30)));
+    let guarded = proxy.guarded(&pipeline);
 
-    let scoped = Deadline::after(ms(70)).scope(proxy.ask(ProxyMsg::GetRemaining).timeout(ms(100)));
-    assert_eq!(scoped.await.unwrap(), (Some(ms(70)), Some(ms(60))));
+    let plain = || proxy.ask(ProxyMsg::GetRemaining);
+    let ask = async |kind| match kind {
+        "default" => plain().await.unwrap(),
+        "shorter" => plain().timeout(ms(20)).await.unwrap(),
+        "longer" => plain().timeout(ms(100)).await.unwrap(),
+        _ => guarded.ask(ProxyMsg::GetRemaining).await.unwrap(),
+    };
 
-    let guarded = proxy.guarded(&build(
-        pipeline_builder().timeout(ms(40)).attempt_timeout(ms(30)),
-    ));
-    assert_eq!(
-        guarded.ask(ProxyMsg::GetRemaining).await.unwrap(),
-        (Some(ms(30)), Some(ms(20)))
-    );
+    for kind in ["default", "shorter", "longer", "guarded"] {
+        assert_eq!(ask(kind).await, (None, None), "{kind}");
 
-    let (_, after_await) = proxy.ask(ProxyMsg::GetRemaining).await.unwrap();
-    assert_eq!(
-        after_await,
-        Some(ms(4_990)),
-        "the default timeout should apply once the handler awaits"
-    );
-}
-
-/// The handler must get a deadline even if the caller's task is busy and does not poll the ask.
-#[tokio::test(start_paused = true)]
-async fn handler_has_deadline_before_caller_polls_again() {
-    let system = System::new("deadlines");
-    let (shop, _gate) = spawn_shop(&system, 8).await;
-    let proxy = spawn_proxy(&system, &shop).await;
-    let mut request = std::pin::pin!(proxy.ask(ProxyMsg::GetRemaining));
-    assert!(request.as_mut().now_or_never().is_none());
-
-    tokio::time::sleep(ms(20)).await;
-    let full_timeout = Some(ms(5_000));
-    assert_eq!(
-        request.await.unwrap(),
-        (None, full_timeout),
-        "the default timeout should start when the handler first awaits"
-    );
+        let remaining = Deadline::after(ms(70)).scope(ask(kind)).await;
+        assert_eq!(remaining, (Some(ms(70)), Some(ms(60))), "{kind}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn nested_ask_expires_with_outer_ask_and_is_never_handled() {
+async fn nested_ask_expires_with_the_deadline_and_is_never_handled() {
     let system = System::new("deadlines");
     let mut dead_letters = system.dead_letters(8);
     let (shop, gate) = spawn_busy_shop(&system).await;
     let proxy = spawn_proxy(&system, &shop).await;
     let start = Instant::now();
 
-    let request = proxy.ask(ProxyMsg::AskShop).timeout(ms(100));
+    let request = Deadline::after(ms(100)).scope(proxy.ask(ProxyMsg::AskShop));
     let (error, _) = tokio::join!(request, async {
         // By now the nested ask is queued in the shop's mailbox.
         tokio::time::sleep(ms(150)).await;
@@ -146,7 +121,7 @@ async fn nested_ask_expires_with_outer_ask_and_is_never_handled() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nested_ask_inherits_default_timeout_of_outer_ask() {
+async fn nested_ask_outlives_the_timeout_of_the_outer_ask() {
     let system = System::new("deadlines");
     let (shop, gate) = spawn_shop(&system, 8).await;
     let proxy = spawn_proxy(&system, &shop).await;
@@ -156,12 +131,12 @@ async fn nested_ask_inherits_default_timeout_of_outer_ask() {
     });
     tokio::time::sleep(ms(1)).await;
 
-    let outer = proxy.ask(ProxyMsg::AskShop).await;
+    let outer = proxy.ask(ProxyMsg::AskShop).timeout(ms(100)).await;
     assert!(matches!(outer.unwrap_err(), AskError::Timeout));
 
     gate.open(1);
     tokio::time::sleep(ms(1)).await;
-    assert_eq!(gate.handled(), 1, "the nested ask should expire too");
+    assert_eq!(gate.handled(), 2, "the nested ask should be handled");
 }
 
 #[tokio::test(start_paused = true)]
@@ -170,10 +145,8 @@ async fn deadline_is_cleared_after_the_handler_replies() {
     let (shop, _gate) = spawn_shop(&system, 8).await;
     let proxy = spawn_proxy(&system, &shop).await;
     let (sender, receiver) = tokio::sync::oneshot::channel();
-    let answer = proxy
-        .ask(|reply| ProxyMsg::AskShopAfterReply(reply, sender))
-        .timeout(ms(100));
-    answer.await.unwrap();
+    let answer = proxy.ask(|reply| ProxyMsg::AskShopAfterReply(reply, sender));
+    Deadline::after(ms(100)).scope(answer).await.unwrap();
     assert_eq!(receiver.await.unwrap().unwrap(), 1);
 }
 
@@ -182,9 +155,8 @@ async fn tell_ignores_expired_task_deadline() {
     let system = System::new("deadlines");
     let (shop, gate) = spawn_shop(&system, 8).await;
     let proxy = spawn_proxy(&system, &shop).await;
-    let request = proxy
-        .ask(|reply| ProxyMsg::TellLater(ms(200), reply))
-        .timeout(ms(100));
+    let request = proxy.ask(|reply| ProxyMsg::TellLater(ms(200), reply));
+    let request = Deadline::after(ms(100)).scope(request);
     assert!(matches!(request.await.unwrap_err(), AskError::Timeout));
 
     tokio::time::sleep(ms(200)).await;
