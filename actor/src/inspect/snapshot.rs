@@ -67,7 +67,10 @@ impl Snapshot {
     }
 
     /// Returns the cycles of actors that [wait](ActorInfo::waits_for) for each other. Each waits
-    /// for the next one, and the last for the first, until one of their asks times out.
+    /// for the next one, and the last for the first, until one of their calls times out.
+    ///
+    /// Most cycles of asks end within 100 ms, with [`AskError::Cycle`](crate::AskError::Cycle).
+    /// Those that last include a deferred reply, or a tell to a full mailbox.
     ///
     /// A cycle that passes through another node is not found. The actors are not read at the same
     /// instant, so a cycle that is gone in the next snapshot may never have existed.

@@ -12,11 +12,12 @@ use greenroom_resilience::{Criticality, Outcome};
 use tokio::task::coop;
 use tokio::time::Instant;
 
-use super::current_actor::{self, WaitGuard};
 use super::delivery_traits::{AnyActor, Route, Router, Undelivered};
 use super::error::AskError;
 use super::reply::Reply;
 use super::reply_slot::{ReplySlot, TimeLimits};
+use super::wait::{AwaitedAsk, WaitGuard};
+use super::{ask_cycles, current_actor};
 use crate::environment::Environment;
 use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation};
 use crate::time::{TimerCallback, TimerId, instant_after};
@@ -182,19 +183,20 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
             && environment.default_timeout >= MIN_DEFERRED_TIMEOUT;
         let is_deferred = may_defer && environment.timer_driver.defer_wakeup(cx);
         if !is_deferred {
-            self.arm_timer();
+            self.start_waiting(cx);
         }
 
         self.timing.has_waited = true;
     }
 
     #[cold]
-    fn arm_timer(&mut self) {
+    fn start_waiting(&mut self, cx: &mut Context<'_>) {
         let slot = &self.slot;
         let target = || Arc::clone(&*self.request.route) as _;
         let environment = self.request.route.environment();
-        self.timing
-            .arm_timer(environment, &target, &slot.limits, slot);
+
+        self.timing.arm_timer(environment, &slot.limits, slot);
+        self.timing.record_wait(environment, &target, slot, cx);
     }
 
     /// Completes with `error`. Consumes cooperative budget first, so that a loop of refused asks
@@ -314,6 +316,8 @@ trait AnyReplySlot {
     fn attachment(&self) -> Arc<dyn Attachment>;
 
     fn timer_callback(&self) -> Arc<dyn TimerCallback>;
+
+    fn awaited_ask(&self) -> Arc<dyn AwaitedAsk>;
 }
 
 impl<R: Send + 'static> AnyReplySlot for Arc<ReplySlot<R>> {
@@ -322,6 +326,10 @@ impl<R: Send + 'static> AnyReplySlot for Arc<ReplySlot<R>> {
     }
 
     fn timer_callback(&self) -> Arc<dyn TimerCallback> {
+        Self::clone(self)
+    }
+
+    fn awaited_ask(&self) -> Arc<dyn AwaitedAsk> {
         Self::clone(self)
     }
 }
@@ -459,11 +467,10 @@ impl<M> Request<'_, M> {
 
 impl Timing {
     /// Arms the timer, unless it is already armed, for the earlier of the timeout and the task's
-    /// deadline. Also registers the wait for `inspect()`.
+    /// deadline.
     fn arm_timer(
         &mut self,
         environment: &Environment,
-        target: &dyn Fn() -> Arc<dyn AnyActor>,
         limits: &TimeLimits,
         slot: &dyn AnyReplySlot,
     ) {
@@ -480,9 +487,34 @@ impl Timing {
             let driver = &environment.timer_driver;
             self.timer = Some(driver.schedule(expires_at, slot.timer_callback()));
         }
+    }
 
-        if self.wait_guard.is_none() {
-            self.wait_guard = WaitGuard::register(target);
+    /// Records that the current actor, if any, waits for the ask, and checks for a cycle.
+    fn record_wait(
+        &mut self,
+        environment: &Environment,
+        target: &dyn Fn() -> Arc<dyn AnyActor>,
+        slot: &dyn AnyReplySlot,
+        cx: &mut Context<'_>,
+    ) {
+        match &self.wait_guard {
+            Some(guard) if guard.is_current() => return guard.record_poll(),
+            // The ask may have moved to a task or to another actor.
+            _ => self.wait_guard = None,
+        }
+
+        let Some(waiter) = current_actor::get() else {
+            return;
+        };
+
+        // Without a timer thread, a deferred wakeup would cost more than the record that it saves.
+        let driver = &environment.timer_driver;
+        let may_defer = !self.has_waited && driver.has_thread();
+        let is_deferred = may_defer && driver.defer_wakeup(cx);
+        if !is_deferred {
+            let guard = WaitGuard::register(waiter, target(), Some(slot.awaited_ask()));
+            ask_cycles::check(&guard.target);
+            self.wait_guard = Some(guard);
         }
     }
 

@@ -58,31 +58,3 @@ pub(crate) fn is(other: &dyn AnyActor) -> bool {
         })
     })
 }
-
-/// A guard that marks the current actor as waiting in `inspect()` until it is dropped.
-pub(crate) struct WaitGuard {
-    waiter: Arc<dyn AnyActor>,
-    /// The address of the awaited actor. It stays unique because `waiter` holds a reference to that
-    /// actor.
-    target_address: usize,
-}
-
-impl WaitGuard {
-    pub(crate) fn register(target: impl FnOnce() -> Arc<dyn AnyActor>) -> Option<Self> {
-        let waiter = get()?;
-        let target = target();
-        let target_address = Arc::as_ptr(&target).addr();
-        waiter.add_wait_target(target);
-
-        Some(Self {
-            waiter,
-            target_address,
-        })
-    }
-}
-
-impl Drop for WaitGuard {
-    fn drop(&mut self) {
-        self.waiter.remove_wait_target(self.target_address);
-    }
-}

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use super::wait::WaitTarget;
 use crate::environment::Environment;
 use crate::id::{ActorId, ActorPath};
 use crate::mailbox::{Envelope, RefusalReason, Refused, Reservation};
@@ -65,14 +66,16 @@ pub(crate) trait AnyActor: Send + Sync {
         None
     }
 
-    /// Records that this actor is waiting for `target`.
-    fn add_wait_target(&self, target: Arc<dyn AnyActor>);
+    /// Records that this actor is waiting for `target`. The wait-for graph has only local actors.
+    fn add_wait_target(&self, _target: Arc<WaitTarget>) {}
 
-    /// Returns the actors that this actor is waiting for.
-    fn wait_targets(&self) -> Vec<Arc<dyn AnyActor>>;
+    /// Returns what this actor is waiting for.
+    fn wait_targets(&self) -> Vec<Arc<WaitTarget>> {
+        Vec::new()
+    }
 
     /// Removes the wait target whose `Arc` points to `address`.
-    fn remove_wait_target(&self, address: usize);
+    fn remove_wait_target(&self, _address: usize) {}
 }
 
 /// The position of an actor below a supervisor.
@@ -151,11 +154,11 @@ impl<T: Forwarder> AnyActor for T {
         self.target().peer_name()
     }
 
-    fn add_wait_target(&self, target: Arc<dyn AnyActor>) {
+    fn add_wait_target(&self, target: Arc<WaitTarget>) {
         self.target().add_wait_target(target);
     }
 
-    fn wait_targets(&self) -> Vec<Arc<dyn AnyActor>> {
+    fn wait_targets(&self) -> Vec<Arc<WaitTarget>> {
         self.target().wait_targets()
     }
 
@@ -392,12 +395,4 @@ impl AnyActor for DeadRef {
     }
 
     fn unwatch(&self, _watcher: WatcherId) {}
-
-    fn add_wait_target(&self, _target: Arc<dyn AnyActor>) {}
-
-    fn wait_targets(&self) -> Vec<Arc<dyn AnyActor>> {
-        Vec::new()
-    }
-
-    fn remove_wait_target(&self, _address: usize) {}
 }

@@ -1,12 +1,14 @@
 //! The errors of `tell`, `try_tell` and `ask`.
 
 use std::fmt;
+use std::sync::Arc;
 
 use greenroom_resilience::Outcome;
 use thiserror::Error;
 
 use super::delivery_traits::Undelivered;
 use crate::failure::Failure;
+use crate::id::ActorPath;
 use crate::mailbox::{RefusalReason, Refused};
 
 /// The error returned by a `tell` that did not enqueue its message.
@@ -216,6 +218,12 @@ pub enum AskError {
     /// Refused: a handler sent an ask to its own actor's full mailbox.
     #[error("an actor cannot send to its own full mailbox without deadlocking")]
     SelfFull,
+    /// Refused: the handlers of these local actors awaited each other's asks. The first actor is
+    /// the caller, each asked the next, and the last asked the first. Replace one of the asks with
+    /// a tell, or run it with [`Context::pipe_to_self`](crate::Context::pipe_to_self).
+    // A pointer to a slice would enlarge the result of every ask.
+    #[error("the ask would deadlock, because actors wait for each other: {}", describe_cycle(.0))]
+    Cycle(Arc<Vec<ActorPath>>),
     /// Refused: the actor had stopped, or stopped before it reached the message.
     #[error("the actor has stopped")]
     Stopped,
@@ -268,6 +276,7 @@ impl AskError {
         match self {
             Self::Full
             | Self::SelfFull
+            | Self::Cycle(_)
             | Self::Stopped
             | Self::Unreachable
             | Self::Displaced
@@ -280,6 +289,12 @@ impl AskError {
             }
         }
     }
+}
+
+fn describe_cycle(actors: &[ActorPath]) -> String {
+    let closed = actors.iter().chain(actors.first());
+    let paths: Vec<_> = closed.map(ActorPath::as_str).collect();
+    paths.join(" -> ")
 }
 
 impl From<RefusalReason> for AskError {

@@ -3,6 +3,7 @@
 mod actor_ref;
 mod adapter;
 mod ask;
+mod ask_cycles;
 mod blocking;
 mod call_target;
 pub(crate) mod current_actor;
@@ -18,6 +19,7 @@ mod sink;
 #[cfg(any(feature = "axum", feature = "tonic"))]
 mod status;
 mod tell;
+mod wait;
 
 pub use actor_ref::ActorRef;
 pub(crate) use actor_ref::terminated;
@@ -37,5 +39,6 @@ pub use resilience::{
 pub use service::{ActorService, ServiceAsk};
 pub use sink::ActorSink;
 pub use tell::Tell;
+pub(crate) use wait::WaitTarget;
 
 pub use crate::environment::DEFAULT_TIMEOUT;

@@ -66,6 +66,17 @@ impl<R> Reply<R> {
         self.0.as_ref().is_some_and(|slot| slot.is_open())
     }
 
+    /// Declares that the running handler passes this reply on, for example to a task or another
+    /// actor. The caller then does not wait for that handler, so the handler can ask the caller
+    /// without [`AskError::Cycle`].
+    ///
+    /// [`#[actor]`](macro@crate::actor) calls this for each method that takes a `Reply`.
+    pub fn defer(&self) {
+        if let Some(slot) = &self.0 {
+            slot.defer();
+        }
+    }
+
     /// Returns a `Reply<N>` that converts its value with `convert` and sends the result to the
     /// original caller. Use this to translate a message that contains a reply into another message
     /// type.

@@ -1,7 +1,7 @@
 //! The shared state of one ask: a single allocation held by the caller, `Reply` and mailbox.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use greenroom_resilience::{Criticality, Outcome};
 use tokio::time::Instant;
 
 use super::error::AskError;
+use super::wait::AwaitedAsk;
 use crate::environment::Environment;
 use crate::mailbox::{Attachment, HandlerStatus, RefusalReason, StartDecision};
 use crate::sync::SpinLock;
@@ -31,7 +32,9 @@ pub(crate) struct ReplySlot<R> {
     stage: AtomicU32,
     pub(super) limits: TimeLimits,
     /// The message's criticality, as an index into [`Criticality::ALL`]. Set before it is sent.
-    criticality: AtomicU32,
+    criticality: AtomicU8,
+    /// Whether the reply may come from elsewhere than the handler that has received the message.
+    is_deferred: AtomicBool,
     state: SpinLock<State<R>>,
 }
 
@@ -103,15 +106,20 @@ impl<R> ReplySlot<R> {
         Self {
             stage: AtomicU32::new(stage::QUEUED),
             limits: TimeLimits::default(),
-            criticality: AtomicU32::new(Criticality::default() as u32),
+            criticality: AtomicU8::new(Criticality::default() as u8),
+            is_deferred: AtomicBool::new(false),
             state: SpinLock::new(state),
         }
     }
 
     /// Sets the message's criticality for load shedding.
     pub(super) fn set_criticality(&self, criticality: Criticality) {
-        self.criticality
-            .store(criticality as u32, Ordering::Relaxed);
+        self.criticality.store(criticality as u8, Ordering::Relaxed);
+    }
+
+    /// Records that the reply no longer depends on the running handler.
+    pub(super) fn defer(&self) {
+        self.is_deferred.store(true, Ordering::Relaxed);
     }
 
     /// Completes the ask with `value`, or returns `value` if the caller is no longer waiting.
@@ -321,14 +329,17 @@ impl<R> Notification<R> {
 
 impl<R: Send> Attachment for ReplySlot<R> {
     fn on_start(&self, _instance: u32) -> StartDecision {
-        let try_start_from = |from| self.try_advance(from, stage::RUNNING);
+        if self.try_advance(stage::QUEUED, stage::RUNNING) {
+            return StartDecision::Proceed;
+        }
 
         // The stage is `RELEASED` if a handler stashed the message earlier.
-        if try_start_from(stage::QUEUED) || try_start_from(stage::RELEASED) {
-            StartDecision::Proceed
-        } else {
-            StartDecision::Expired
+        if self.try_advance(stage::RELEASED, stage::RUNNING) {
+            self.is_deferred.store(false, Ordering::Relaxed);
+            return StartDecision::Proceed;
         }
+
+        StartDecision::Expired
     }
 
     fn on_resume(&self) {
@@ -337,7 +348,7 @@ impl<R: Send> Attachment for ReplySlot<R> {
     }
 
     fn criticality(&self) -> Criticality {
-        Criticality::ALL[self.criticality.load(Ordering::Relaxed) as usize]
+        Criticality::ALL[usize::from(self.criticality.load(Ordering::Relaxed))]
     }
 
     #[inline]
@@ -353,6 +364,10 @@ impl<R: Send> Attachment for ReplySlot<R> {
     fn on_poll_end(&self, status: &HandlerStatus) {
         if self.stage.load(Ordering::Acquire) == stage::CLOSED {
             return;
+        }
+
+        if !matches!(status, HandlerStatus::Pending) {
+            self.defer();
         }
 
         let notification = {
@@ -392,6 +407,37 @@ impl<R: Send> Attachment for ReplySlot<R> {
             // A handler stashed the message, and may have had side effects before that.
             _ => AskError::NoReply,
         });
+    }
+}
+
+impl<R: Send> AwaitedAsk for ReplySlot<R> {
+    fn depends_on_running_hook(&self) -> bool {
+        let state = self.state.lock();
+        let is_queued = self.stage.load(Ordering::Acquire) == stage::QUEUED;
+        let is_pending = matches!(state.phase, Phase::Waiting | Phase::ReplyDropped);
+        is_pending && (is_queued || !self.is_deferred.load(Ordering::Relaxed))
+    }
+
+    fn wake_caller(&self) {
+        let waker = self.state.lock().waker.take();
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+    }
+
+    fn refuse(&self, error: AskError) -> bool {
+        let notification = {
+            let mut state = self.state.lock();
+            let is_refused = self.try_advance(stage::QUEUED, stage::CLOSED);
+            if !is_refused {
+                return false;
+            }
+
+            self.complete(&mut state, Err(error))
+        };
+
+        notification.deliver();
+        true
     }
 }
 

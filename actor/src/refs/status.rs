@@ -19,6 +19,7 @@ impl Kind {
             AskError::Expired | AskError::Timeout => Self::DeadlineExceeded,
             // `NodeLost` is not `Unavailable`, which many clients retry: the handler may have run.
             AskError::SelfFull
+            | AskError::Cycle(_)
             | AskError::Unprocessable
             | AskError::ZeroTimeout
             | AskError::NoReply

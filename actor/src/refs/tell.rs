@@ -13,9 +13,10 @@ use futures::task::AtomicWaker;
 use greenroom_resilience::Criticality;
 use tokio::time::Instant;
 
-use super::current_actor::{self, WaitGuard};
+use super::current_actor;
 use super::delivery_traits::{AnyActor, Deliver, Route, Router, Undelivered};
 use super::error::{SendError, TrySendError};
+use super::wait::WaitGuard;
 use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation, StartDecision};
 use crate::time::{TimerCallback, TimerDriver, TimerId, instant_after, saturating_instant_add};
 
@@ -351,7 +352,8 @@ impl WaitState {
     /// Records that the current actor, if any, is waiting for `target`.
     fn register_wait(&mut self, target: Arc<dyn AnyActor>) {
         if self.wait_guard.is_none() {
-            self.wait_guard = WaitGuard::register(|| target);
+            self.wait_guard =
+                current_actor::get().map(|waiter| WaitGuard::register(waiter, target, None));
         }
     }
 

@@ -247,15 +247,6 @@ impl AnyActor for RemoteRef {
     fn watch_needs_strong_ref(&self) -> bool {
         true
     }
-
-    // The wait-for graph does not extend across nodes.
-    fn add_wait_target(&self, _other: Arc<dyn AnyActor>) {}
-
-    fn wait_targets(&self) -> Vec<Arc<dyn AnyActor>> {
-        Vec::new()
-    }
-
-    fn remove_wait_target(&self, _address: usize) {}
 }
 
 impl Association {

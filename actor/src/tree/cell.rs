@@ -15,7 +15,9 @@ use crate::mailbox::{
     Envelope, Evicted, EvictionReason, Mailbox, MailboxPolicy, QueuedSignal, RefusalReason,
     Refused, Reservation, SignalPayload, attach_current_span,
 };
-use crate::refs::{ActorRef, AnyActor, Branch, Deliver, Undelivered, Watcher, WatcherId};
+use crate::refs::{
+    ActorRef, AnyActor, Branch, Deliver, Undelivered, WaitTarget, Watcher, WatcherId,
+};
 use crate::signal::Terminated;
 use crate::time::TimerCallback;
 use crate::watchdog::{Monitored, Watchdog};
@@ -272,11 +274,11 @@ impl<M: Send + 'static> AnyActor for ActorCell<M> {
         self.header.branch_of(supervisor)
     }
 
-    fn add_wait_target(&self, target: Arc<dyn AnyActor>) {
+    fn add_wait_target(&self, target: Arc<WaitTarget>) {
         add_wait_target(self, target);
     }
 
-    fn wait_targets(&self) -> Vec<Arc<dyn AnyActor>> {
+    fn wait_targets(&self) -> Vec<Arc<WaitTarget>> {
         self.header.wait_targets()
     }
 
@@ -474,7 +476,7 @@ impl CellHeader {
         }
     }
 
-    fn wait_targets(&self) -> Vec<Arc<dyn AnyActor>> {
+    fn wait_targets(&self) -> Vec<Arc<WaitTarget>> {
         match self.used_links() {
             Some(links) => links.wait_targets.lock().as_slice().to_vec(),
             None => Vec::new(),
@@ -509,7 +511,7 @@ fn kill(cell: &Arc<dyn AnyCell>) {
     cell.close_mailbox();
 }
 
-fn add_wait_target(cell: &dyn AnyCell, target: Arc<dyn AnyActor>) {
+fn add_wait_target(cell: &dyn AnyCell, target: Arc<WaitTarget>) {
     cell.header().links().wait_targets.lock().add(target);
     wait_graph::wake_halting_ancestors(cell);
 }

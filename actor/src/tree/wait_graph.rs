@@ -34,7 +34,7 @@ pub(crate) fn is_deadlocked(cell: &dyn AnyCell) -> bool {
     }
 
     for index in 0..MAX_VISITED_ACTORS {
-        let Some(target) = queue.get(index) else {
+        let Some(target) = queue.get(index).map(|wait| &wait.actor) else {
             break;
         };
 

@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
-use crate::refs::AnyActor;
+use crate::refs::{AnyActor, WaitTarget};
 
 /// The actors that an actor is waiting for, in the order in which the waits began.
 ///
 /// There is almost always at most one, which takes no more memory than an optional reference. There
 /// are several when a handler joins multiple asks.
 pub(crate) enum WaitTargets {
-    One(Arc<dyn AnyActor>),
+    One(Arc<WaitTarget>),
     Many(Option<Box<TargetList>>),
 }
 
 /// Two or more actors whose reply or mailbox capacity one actor is waiting for.
-pub(crate) struct TargetList(Vec<Arc<dyn AnyActor>>);
+pub(crate) struct TargetList(Vec<Arc<WaitTarget>>);
 
 impl Default for WaitTargets {
     fn default() -> Self {
@@ -23,7 +23,7 @@ impl Default for WaitTargets {
 }
 
 impl WaitTargets {
-    pub(crate) fn add(&mut self, target: Arc<dyn AnyActor>) {
+    pub(crate) fn add(&mut self, target: Arc<WaitTarget>) {
         *self = match std::mem::take(self) {
             Self::Many(None) => Self::One(target),
             Self::One(first) => Self::Many(Some(Box::new(TargetList(vec![first, target])))),
@@ -34,9 +34,9 @@ impl WaitTargets {
         };
     }
 
-    /// Ends one wait for the actor whose reference points to the memory `address`. Returns that
-    /// reference so that the caller can drop it after unlocking this list.
-    pub(crate) fn remove(&mut self, address: usize) -> Option<Arc<dyn AnyActor>> {
+    /// Ends the wait that is stored at `address`. Returns it, so that the caller can drop it after
+    /// unlocking this list.
+    pub(crate) fn remove(&mut self, address: usize) -> Option<Arc<WaitTarget>> {
         match self {
             Self::One(target) if address_of(target) == address => {
                 let Self::One(target) = std::mem::take(self) else {
@@ -64,7 +64,7 @@ impl WaitTargets {
     }
 
     /// Returns all actors whose reply or mailbox capacity this actor is waiting for.
-    pub(crate) fn as_slice(&self) -> &[Arc<dyn AnyActor>] {
+    pub(crate) fn as_slice(&self) -> &[Arc<WaitTarget>] {
         match self {
             Self::One(target) => std::slice::from_ref(target),
             Self::Many(list) => list.as_ref().map_or(&[], |list| &list.0),
@@ -73,16 +73,12 @@ impl WaitTargets {
 
     /// Returns the actor whose reply or mailbox capacity this actor has awaited the longest.
     pub(crate) fn first(&self) -> Option<&Arc<dyn AnyActor>> {
-        match self {
-            Self::One(target) => Some(target),
-            Self::Many(list) => list.as_ref().and_then(|list| list.0.first()),
-        }
+        self.as_slice().first().map(|target| &target.actor)
     }
 }
 
-/// Returns the memory address that the actor reference `target` points to, which identifies it in
-/// `WaitTargets` for as long as it is held.
-fn address_of(target: &Arc<dyn AnyActor>) -> usize {
+/// Returns the memory address of `target`, which identifies it for as long as it is held.
+fn address_of(target: &Arc<WaitTarget>) -> usize {
     Arc::as_ptr(target).addr()
 }
 

@@ -99,7 +99,11 @@ fn arm(actor: &Actor, message: &Message, context: &Ident) -> TokenStream {
         },
     };
 
-    quote_spanned!(span=> #(#cfgs)* #name::#variant #fields => { #body })
+    let is_reply = |input: &Input| matches!(input, Input::Reply(_));
+    let takes_reply = message.inputs.iter().any(is_reply);
+    let defer = takes_reply.then(|| quote_spanned!(span=> ::greenroom::Reply::defer(&#reply);));
+
+    quote_spanned!(span=> #(#cfgs)* #name::#variant #fields => { #defer #body })
 }
 
 /// Converts the `Result` of `call` to an `ActorResult`. Errors point at the return type, `result`.

@@ -286,9 +286,12 @@ impl<R, C: ClassifyReply<R>> Classify<R, AskError> for OutcomeClassifier<C> {
     fn classify(&self, result: &Result<R, AskError>) -> Classification {
         match result {
             Ok(reply) => self.0.classify(reply),
-            Err(AskError::SelfFull | AskError::Unprocessable | AskError::ZeroTimeout) => {
-                Classification::Ignored
-            }
+            Err(
+                AskError::SelfFull
+                | AskError::Cycle(_)
+                | AskError::Unprocessable
+                | AskError::ZeroTimeout,
+            ) => Classification::Ignored,
             Err(error) => classify_outcome(error.outcome()),
         }
     }

@@ -291,15 +291,6 @@ impl<M: RemoteMessage> AnyActor for RoutedRef<M> {
     fn watch_needs_strong_ref(&self) -> bool {
         true
     }
-
-    // The wait-for graph does not extend to actors that may be on other nodes.
-    fn add_wait_target(&self, _target: Arc<dyn AnyActor>) {}
-
-    fn wait_targets(&self) -> Vec<Arc<dyn AnyActor>> {
-        Vec::new()
-    }
-
-    fn remove_wait_target(&self, _address: usize) {}
 }
 
 impl<M: Send + 'static> RoutedRef<M> {

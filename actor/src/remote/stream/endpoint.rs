@@ -225,12 +225,4 @@ impl<M: Send + 'static> AnyActor for Endpoint<M> {
     fn unwatch(&self, _watcher: WatcherId) {
         self.close(StreamError::NodeLost);
     }
-
-    fn add_wait_target(&self, _target: Arc<dyn AnyActor>) {}
-
-    fn wait_targets(&self) -> Vec<Arc<dyn AnyActor>> {
-        Vec::new()
-    }
-
-    fn remove_wait_target(&self, _address: usize) {}
 }
