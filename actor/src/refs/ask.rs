@@ -122,6 +122,10 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
         self
     }
 
+    pub(super) fn environment(&self) -> &Arc<Environment> {
+        self.request.route.environment()
+    }
+
     /// Marks this ask as an attempt of a pipeline, which enforces its own timeouts by canceling it.
     pub(super) fn with_outer_deadline(mut self, outer_deadline: OuterDeadline) -> Self {
         self.timing.outer_deadline = Some(outer_deadline);

@@ -1,4 +1,4 @@
-//! Blocking versions of `tell` and `ask`, for plain threads, blocking actors and `spawn_blocking`.
+//! Blocks on a tell or an ask, for plain threads, blocking actors and `spawn_blocking`.
 
 use std::future::Future;
 use std::pin::pin;
@@ -8,17 +8,16 @@ use std::thread::{self, Thread};
 
 use tokio::runtime::Handle;
 
-use super::actor_ref::ActorRef;
+use super::ask::Ask;
 use super::error::{AskError, SendError};
-use super::reply::Reply;
+use super::tell::Tell;
 use crate::time::{TimerDriver, park_until};
 
-impl<M: Send + 'static> ActorRef<M> {
-    /// Enqueues `message` from synchronous code, blocking the thread for up to 5 s while the
-    /// mailbox is full.
+impl<M: Send + 'static> Tell<'_, M> {
+    /// Enqueues the message from synchronous code, blocking the thread while the mailbox is full.
     ///
-    /// Call this from a thread outside the runtime or from `spawn_blocking`. Handlers, including
-    /// those of blocking actors, are async code and use [`tell`](Self::tell).
+    /// Call this instead of awaiting the tell, from a thread outside the runtime, from
+    /// `spawn_blocking`, or from a hook of a blocking actor.
     ///
     /// On a current-thread runtime, actors make progress only while a thread is inside that
     /// runtime's own `block_on`. If that thread calls this method between two `block_on` calls, a
@@ -26,57 +25,53 @@ impl<M: Send + 'static> ActorRef<M> {
     ///
     /// # Errors
     ///
-    /// Returns the same errors as [`tell`](Self::tell).
+    /// Returns the same errors as [`tell`](crate::ActorRef::tell).
     ///
     /// # Panics
     ///
-    /// Panics if called from async code, because blocking a runtime worker could deadlock. The
-    /// hooks of a blocking actor run on a dedicated thread and may call it.
-    pub fn blocking_tell(&self, message: M) -> Result<(), SendError<M>> {
-        let environment = self.inner().environment();
+    /// Panics if called from async code, because blocking a runtime worker could deadlock.
+    pub fn blocking(mut self) -> Result<(), SendError<M>> {
+        let environment = Arc::clone(self.environment());
         let Some(runtime) = environment.runtime() else {
-            return Err(SendError::Stopped(message));
+            return Err(self.fail(SendError::Stopped));
         };
 
-        block_on_with_timers(runtime, &environment.timer_driver, self.tell(message))
+        block_on_with_timers(runtime, &environment.timer_driver, self)
     }
+}
 
-    /// Performs an [`ask`](Self::ask) from synchronous code, blocking the thread for up to 5 s
-    /// until the reply arrives.
+impl<M: Send + 'static, R: Send + 'static> Ask<'_, M, R> {
+    /// Performs the ask from synchronous code, blocking the thread until the reply arrives.
     ///
-    /// If no thread is driving the actor's runtime (see [`blocking_tell`](Self::blocking_tell)),
-    /// the call fails with [`AskError::Expired`].
+    /// If no thread is driving the actor's runtime (see [`Tell::blocking`]), the call fails with
+    /// [`AskError::Expired`].
     ///
     /// # Errors
     ///
-    /// Returns the same errors as [`ask`](Self::ask).
+    /// Returns the same errors as [`ask`](crate::ActorRef::ask).
     ///
     /// # Panics
     ///
-    /// Panics if called from async code, like [`blocking_tell`](Self::blocking_tell).
+    /// Panics if called from async code, like [`Tell::blocking`].
     ///
     /// # Examples
     ///
-    /// ```no_run
-    /// # use greenroom::prelude::*;
-    /// # fn demo(counter: ActorRef<Reply<u64>>) {
-    /// std::thread::spawn(move || match counter.blocking_ask(|reply| reply) {
-    ///     Ok(count) => println!("{count}"),
-    ///     Err(error) => eprintln!("{error}"),
-    /// });
-    /// # }
     /// ```
-    pub fn blocking_ask<R, F>(&self, make_message: F) -> Result<R, AskError>
-    where
-        R: Send + 'static,
-        F: FnOnce(Reply<R>) -> M,
-    {
-        let environment = self.inner().environment();
+    /// # use std::time::Duration;
+    /// # use greenroom::prelude::*;
+    /// # struct Table;
+    /// # #[actor] impl Table { #[message] fn rows(&mut self) -> u64 { 7 } }
+    /// fn count_rows(table: &ActorRef<TableMsg>) -> Result<u64, AskError> {
+    ///     table.rows().timeout(Duration::from_secs(60)).blocking()
+    /// }
+    /// ```
+    pub fn blocking(self) -> Result<R, AskError> {
+        let environment = Arc::clone(self.environment());
         let Some(runtime) = environment.runtime() else {
             return Err(AskError::Stopped);
         };
 
-        block_on_with_timers(runtime, &environment.timer_driver, self.ask(make_message))
+        block_on_with_timers(runtime, &environment.timer_driver, self)
     }
 }
 

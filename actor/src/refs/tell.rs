@@ -17,6 +17,7 @@ use super::current_actor;
 use super::delivery_traits::{AnyActor, Deliver, Route, Router, Undelivered};
 use super::error::{SendError, TrySendError};
 use super::wait::WaitGuard;
+use crate::environment::Environment;
 use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation, StartDecision};
 use crate::time::{TimerCallback, TimerDriver, TimerId, instant_after, saturating_instant_add};
 
@@ -153,6 +154,10 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
     /// ```
     pub fn try_send(mut self) -> Result<(), TrySendError<M>> {
         Ok(self.push_now()?)
+    }
+
+    pub(super) fn environment(&self) -> &Arc<Environment> {
+        self.route.environment()
     }
 
     #[inline(never)]
@@ -313,7 +318,7 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
             .is_some_and(|router| self.route.reroute(&**router, message))
     }
 
-    fn fail(&mut self, make_error: fn(M) -> SendError<M>) -> SendError<M> {
+    pub(super) fn fail(&mut self, make_error: fn(M) -> SendError<M>) -> SendError<M> {
         self.message.take().map_or(SendError::Lost, make_error)
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The thread enters the runtime's context, so hooks can use its clock and spawn tasks. It is not a
 //! worker thread and does not run inside the runtime's `block_on`, so hooks can call code that
-//! itself blocks on a runtime, such as `blocking_ask` or a synchronous client that embeds one.
+//! itself blocks on a runtime, such as `Ask::blocking` or a synchronous client that embeds one.
 
 use std::future::Future;
 use std::io;

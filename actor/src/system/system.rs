@@ -239,7 +239,7 @@ impl System {
     /// All hooks of all instances run on that thread, which is named after the actor. The thread is
     /// inside the context of the system's runtime but is not one of its workers, so hooks can call
     /// `Handle::block_on` and blocking methods such as
-    /// [`blocking_ask`](crate::ActorRef::blocking_ask).
+    /// [`Ask::blocking`](crate::Ask::blocking).
     ///
     /// While a hook blocks, stop requests, kills and child events are delayed until its next await
     /// point. When the runtime is dropped, the actor is killed like any other, and a blocked thread

@@ -16,8 +16,6 @@ pub(crate) const RESERVED: &[&str] = &[
     "adapt",
     "ask",
     "ask_retryable",
-    "blocking_ask",
-    "blocking_tell",
     "for_version",
     "guarded",
     "id",

@@ -80,7 +80,7 @@ fn every_method_of_a_reference_is_reserved() {
         names.extend(reference_method_names(&parsed));
     }
 
-    for expected in ["tell", "blocking_ask", "sink", "ask_retryable", "call_ask"] {
+    for expected in ["tell", "adapt", "sink", "ask_retryable", "call_ask"] {
         assert!(
             names.iter().any(|name| name == expected),
             "`{expected}` was not found in the sources"

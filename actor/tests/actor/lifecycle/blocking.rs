@@ -101,7 +101,7 @@ fn all_hooks_run_on_one_thread_named_after_the_actor() {
     };
 
     let actor = runtime.block_on(spawn).expect("actor starts");
-    actor.blocking_tell(()).expect("tell succeeds");
+    actor.tell(()).blocking().expect("tell succeeds");
     let mut lines: Vec<_> = (0..4)
         .map(|_| receiver.recv_timeout(TEST_TIMEOUT).expect("hook runs"))
         .collect();
@@ -154,18 +154,18 @@ fn failure_restarts_blocking_actor_and_keeps_queued_messages() {
             .build();
         let a = runtime.block_on(spawn_blocking(&system, &harness, &spec("a")));
         let (command, entered, release) = blocking_command();
-        a.blocking_tell(command).expect("tell succeeds");
+        a.tell(command).blocking().expect("tell succeeds");
         entered.recv_timeout(TEST_TIMEOUT).expect("handler starts");
 
-        a.blocking_tell(fail()).expect("tell succeeds");
-        a.blocking_tell(Command::Log(1)).expect("tell succeeds");
+        a.tell(fail()).blocking().expect("tell succeeds");
+        a.tell(Command::Log(1)).blocking().expect("tell succeeds");
         drop(release);
-        assert_eq!(a.blocking_ask(Command::GetInstance).ok(), Some(2));
+        assert_eq!(a.ask(Command::GetInstance).blocking().ok(), Some(2));
         assert_eq!(harness.count("a 1"), 1);
         assert_eq!(system.dead_letter_counts().failed, 1);
 
         let failing = |reply: Reply<u8>| exec(move |_| panic!("with {reply:?}"));
-        let response = a.blocking_ask(failing);
+        let response = a.ask(failing).blocking();
         assert!(matches!(response, Err(AskError::Failed(_))), "{response:?}");
 
         runtime.block_on(system.shutdown()).expect("clean shutdown");
@@ -194,8 +194,8 @@ fn stop_drains_queued_messages() {
     let harness = Harness::default();
     let a = runtime.block_on(spawn_blocking(&system, &harness, &spec("a")));
     let (command, entered, release) = blocking_command();
-    a.blocking_tell(command).expect("tell succeeds");
-    a.blocking_tell(Command::Log(1)).expect("tell succeeds");
+    a.tell(command).blocking().expect("tell succeeds");
+    a.tell(Command::Log(1)).blocking().expect("tell succeeds");
     entered.recv_timeout(TEST_TIMEOUT).expect("handler starts");
     a.stop();
     assert!(matches!(
@@ -217,7 +217,8 @@ fn kill_drops_awaiting_handler() {
     let system = System::new("blocking");
     let harness = Harness::default();
     let a = runtime.block_on(spawn_blocking(&system, &harness, &spec("a")));
-    a.blocking_tell(Command::Work(secs(600)))
+    a.tell(Command::Work(secs(600)))
+        .blocking()
         .expect("tell succeeds");
     wait_for_line(&harness, "a works");
     a.kill();
@@ -241,8 +242,8 @@ fn actor_blocked_past_grace_is_abandoned_and_exits_later() {
         });
 
         let (command, entered, release) = blocking_command();
-        a.blocking_tell(command).expect("tell succeeds");
-        a.blocking_tell(Command::Log(1)).expect("tell succeeds");
+        a.tell(command).blocking().expect("tell succeeds");
+        a.tell(Command::Log(1)).blocking().expect("tell succeeds");
         entered.recv_timeout(TEST_TIMEOUT).expect("handler starts");
 
         if kill {
@@ -279,7 +280,7 @@ fn idle_blocking_actor_terminates_with_its_runtime() {
     wait_for_line(&harness, "a dropped");
     assert!(a.is_stopped());
     assert!(matches!(
-        a.blocking_ask(Command::GetInstance),
+        a.ask(Command::GetInstance).blocking(),
         Err(AskError::Stopped)
     ));
 
@@ -295,7 +296,7 @@ fn blocking_actor_in_backoff_terminates_with_its_runtime() {
     let harness = Harness::default();
     let system = System::builder("blocking").supervision(strategy).build();
     let a = runtime.block_on(spawn_blocking(&system, &harness, &spec("a")));
-    a.blocking_tell(Command::Fail).expect("tell succeeds");
+    a.tell(Command::Fail).blocking().expect("tell succeeds");
     wait_for_line(&harness, "a dropped");
     drop(runtime);
 
@@ -311,8 +312,8 @@ fn blocked_actor_exits_after_handler_when_runtime_is_dropped() {
     let harness = Harness::default();
     let a = runtime.block_on(spawn_blocking(&system, &harness, &spec("a")));
     let (command, entered, release) = blocking_command();
-    a.blocking_tell(command).expect("tell succeeds");
-    a.blocking_tell(Command::Log(1)).expect("tell succeeds");
+    a.tell(command).blocking().expect("tell succeeds");
+    a.tell(Command::Log(1)).blocking().expect("tell succeeds");
     entered.recv_timeout(TEST_TIMEOUT).expect("handler starts");
     drop(runtime);
 
@@ -346,8 +347,8 @@ async fn blocking_tell_and_ask_work_in_blocking_actor_hooks() {
     let a = spawn_blocking(&system, &harness, &spec("a")).await;
     let other = harness.spawn(&system, &spec("other")).await;
     let response = a.ask(check_in_handler(move |_| {
-        other.blocking_tell(Command::Log(1)).is_ok()
-            && matches!(other.blocking_ask(Command::GetInstance), Ok(1))
+        other.tell(Command::Log(1)).blocking().is_ok()
+            && matches!(other.ask(Command::GetInstance).blocking(), Ok(1))
             && Handle::current().block_on(async { other.ask(Command::GetInstance).await.is_ok() })
             && Handle::current()
                 .block_on(tokio::spawn(async { true }))
@@ -356,7 +357,7 @@ async fn blocking_tell_and_ask_work_in_blocking_actor_hooks() {
     assert_eq!(response.await.ok(), Some(true));
     assert_eq!(harness.count("other 1"), 1);
 
-    // A `blocking_tell` to the actor's own full mailbox fails instead of waiting.
+    // A blocking tell to the actor's own full mailbox fails instead of waiting.
     let spawn = system.spawn_blocking_actor("b", harness.factory(&spec("b")));
     let b = spawn
         .mailbox(|m| m.capacity(1))
@@ -366,7 +367,7 @@ async fn blocking_tell_and_ask_work_in_blocking_actor_hooks() {
     let response = b.ask(check_in_handler(|ctx| {
         let myself = ctx.myself();
         let sent: Vec<_> = (0..1_000)
-            .map(|n| myself.blocking_tell(Command::Log(n)))
+            .map(|n| myself.tell(Command::Log(n)).blocking())
             .collect();
         matches!(sent.last(), Some(Err(SendError::SelfFull(_))))
     }));

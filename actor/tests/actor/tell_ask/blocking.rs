@@ -1,11 +1,10 @@
-//! `blocking_tell` and `blocking_ask`, called from threads outside the runtime.
+//! `Tell::blocking` and `Ask::blocking`, called from threads outside the runtime.
 
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
 use greenroom::prelude::*;
-use greenroom_resilience::deadline::Deadline;
 
 use crate::tell_ask::worker::{Harness, Msg, spawn};
 
@@ -16,8 +15,8 @@ async fn blocking_tell_and_ask_work_from_a_thread() {
     let actor = spawn(&system, "actor", &harness, 1).await;
     let sender = actor.clone();
     let thread = thread::spawn(move || {
-        let sent = (0..100).all(|number| sender.blocking_tell(Msg::Record(number)).is_ok());
-        (sent, sender.blocking_ask(|reply| Msg::Get(100, reply)))
+        let sent = (0..100).all(|number| sender.tell(Msg::Record(number)).blocking().is_ok());
+        (sent, sender.ask(|reply| Msg::Get(100, reply)).blocking())
     });
     let (sent, response) = tokio::task::spawn_blocking(|| thread.join().unwrap())
         .await
@@ -38,8 +37,8 @@ async fn blocking_tell_and_ask_report_stopped_actor() {
     actor.terminated().await;
 
     let results = tokio::task::spawn_blocking(move || {
-        let sent = actor.blocking_tell(Msg::Record(1));
-        (sent, actor.blocking_ask(|reply| Msg::Get(2, reply)))
+        let sent = actor.tell(Msg::Record(1)).blocking();
+        (sent, actor.ask(|reply| Msg::Get(2, reply)).blocking())
     });
     let (sent, response) = results.await.unwrap();
     assert!(matches!(sent, Err(SendError::Stopped(Msg::Record(1)))));
@@ -58,8 +57,8 @@ fn blocking_ask_times_out_when_runtime_is_not_driven() {
     let actor = runtime.block_on(spawn(&system, "actor", &harness, 1));
     let (result_tx, result_rx) = mpsc::channel();
     thread::spawn(move || {
-        let deadline = Deadline::after(Duration::from_millis(20));
-        let response = deadline.sync_scope(|| actor.blocking_ask(|reply| Msg::Get(1, reply)));
+        let ask = actor.ask(|reply| Msg::Get(1, reply));
+        let response = ask.timeout(Duration::from_millis(20)).blocking();
         result_tx.send(response).unwrap();
     });
 
