@@ -118,8 +118,8 @@ impl<A: Actor> Context<A> {
     /// # #[actor] impl Rates { #[message] fn rate(&mut self) -> u32 { 7 } }
     /// # enum ShopMsg { Rated(Result<Result<u32, AskError>, Failure>) }
     /// # fn demo<A: Actor<Msg = ShopMsg>>(
-    /// #     ctx: &mut Context<A>, rates: ActorRef<RatesMsg>) -> ActorResult {
-    /// ctx.pipe_to_self(async move { rates.rate().await }, ShopMsg::Rated)?;
+    /// #     ctx: &mut Context<A>, rates: &ActorRef<RatesMsg>) -> ActorResult {
+    /// ctx.pipe_to_self(rates.rate().into_owned(), ShopMsg::Rated)?;
     /// # Ok(()) }
     /// ```
     pub fn pipe_to_self<T: Send + 'static>(

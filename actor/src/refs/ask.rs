@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::future::Future;
+use std::mem;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -120,6 +121,35 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
     pub fn criticality(self, criticality: Criticality) -> Self {
         self.slot.set_criticality(criticality);
         self
+    }
+
+    /// Returns an ask that does not borrow its reference, so that it can run in a task. This costs
+    /// as much as cloning the reference.
+    ///
+    /// ```
+    /// # use greenroom::prelude::*;
+    /// # struct Rates;
+    /// # #[actor] impl Rates { #[message] fn rate(&mut self) -> u32 { 7 } }
+    /// # enum ShopMsg { Rated(Result<Result<u32, AskError>, Failure>) }
+    /// # fn demo<A: Actor<Msg = ShopMsg>>(
+    /// #     ctx: &mut Context<A>, rates: &ActorRef<RatesMsg>) -> ActorResult {
+    /// ctx.pipe_to_self(rates.rate().into_owned(), ShopMsg::Rated)?;
+    /// # Ok(()) }
+    /// ```
+    pub fn into_owned(mut self) -> Ask<'static, M, R> {
+        // What remains of `self` is a finished ask, whose destructor does nothing.
+        let request = Request {
+            route: self.request.route.to_static(),
+            router: self.request.router.take(),
+            message: self.request.message.take(),
+            stage: mem::replace(&mut self.request.stage, Stage::Done),
+        };
+
+        Ask {
+            request,
+            slot: Arc::clone(&self.slot),
+            timing: mem::take(&mut self.timing),
+        }
     }
 
     pub(super) fn environment(&self) -> &Arc<Environment> {

@@ -259,6 +259,14 @@ pub(crate) enum Route<'a, M> {
 }
 
 impl<M> Route<'_, M> {
+    /// Returns the same route, without a borrow.
+    pub(super) fn to_static(&self) -> Route<'static, M> {
+        match self {
+            Self::Borrowed(_) | Self::Resolved(_) => Route::Resolved(Arc::clone(&**self)),
+            Self::Unresolved(router) => Route::Unresolved(Arc::clone(router)),
+        }
+    }
+
     /// Selects the target for `message` and returns the router. Returns `None` if the target is
     /// already known.
     #[inline]
