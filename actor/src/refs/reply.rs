@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
+
 use super::error::AskError;
 use super::reply_slot::{ReplySink, ReplySlot};
 
@@ -60,10 +62,37 @@ impl<R> Reply<R> {
     }
 
     /// Returns whether the caller is still waiting. A long computation can check this to stop
-    /// early.
+    /// early. A caller on another node counts as waiting until that node is lost.
     #[must_use]
     pub fn is_awaited(&self) -> bool {
         self.0.as_ref().is_some_and(|slot| slot.is_open())
+    }
+
+    /// Completes when the caller stops waiting, because its ask has timed out or was dropped.
+    ///
+    /// Another node does not report a dropped ask. For a caller there, this completes when the ask
+    /// times out or the node is lost.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use greenroom::Reply;
+    /// # async fn search() -> u64 { 7 }
+    /// # async fn demo(mut reply: Reply<u64>) {
+    /// tokio::select! {
+    ///     found = search() => reply.send(found),
+    ///     () = reply.closed() => {}
+    /// }
+    /// # }
+    /// ```
+    pub async fn closed(&mut self) {
+        if let Some(slot) = &self.0 {
+            slot.closed().await;
+        }
     }
 
     /// Declares that the running handler passes this reply on, for example to a task or another
@@ -124,7 +153,7 @@ struct AdaptedReply<R, C> {
     convert: C,
 }
 
-impl<N, R: Send, C: FnOnce(N) -> R + Send> ReplySink<N> for AdaptedReply<R, C> {
+impl<N, R: Send + 'static, C: FnOnce(N) -> R + Send> ReplySink<N> for AdaptedReply<R, C> {
     fn forward(self: Box<Self>, result: Result<N, AskError>) {
         let Self { mut reply, convert } = *self;
         match result {
@@ -141,6 +170,15 @@ impl<N, R: Send, C: FnOnce(N) -> R + Send> ReplySink<N> for AdaptedReply<R, C> {
 
     fn is_awaited(&self) -> bool {
         self.reply.is_awaited()
+    }
+
+    fn closed(&self) -> BoxFuture<'static, ()> {
+        let slot = self.reply.0.clone();
+        Box::pin(async move {
+            if let Some(slot) = slot {
+                slot.closed().await;
+            }
+        })
     }
 }
 

@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use greenroom_resilience::deadline::Deadline;
 use greenroom_resilience::{Criticality, Outcome};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::error::AskError;
@@ -22,6 +24,9 @@ pub(crate) trait ReplySink<R>: Send {
 
     /// Returns whether a caller may still be waiting for the forwarded result.
     fn is_awaited(&self) -> bool;
+
+    /// Returns a future that completes when the caller is known to have stopped waiting.
+    fn closed(&self) -> BoxFuture<'static, ()>;
 }
 
 /// The state shared by the caller and the handler of one ask.
@@ -42,6 +47,8 @@ struct State<R> {
     phase: Phase<R>,
     waker: Option<Waker>,
     sink: Option<Box<dyn ReplySink<R>>>,
+    /// Dropped when the caller stops waiting, which completes [`ReplySlot::closed`].
+    close_signal: Option<oneshot::Sender<()>>,
 }
 
 impl<R> State<R> {
@@ -101,6 +108,7 @@ impl<R> ReplySlot<R> {
             phase: Phase::Waiting,
             waker: None,
             sink,
+            close_signal: None,
         };
 
         Self {
@@ -177,6 +185,27 @@ impl<R> ReplySlot<R> {
         matches!(state.phase, Phase::Waiting) && state.is_awaited()
     }
 
+    /// Returns a future that completes when the caller stops waiting. An earlier one completes now.
+    pub(super) fn closed(&self) -> BoxFuture<'static, ()> {
+        let (sender, receiver) = oneshot::channel();
+
+        let mut state = self.state.lock();
+        if let Some(sink) = &state.sink {
+            return sink.closed();
+        }
+
+        let unused = match state.phase {
+            Phase::Waiting => state.close_signal.replace(sender),
+            _ => Some(sender),
+        };
+        drop((state, unused));
+
+        Box::pin(async move {
+            // Nothing is ever sent, so this returns an error when the sender is dropped.
+            let _ = receiver.await;
+        })
+    }
+
     /// Handles a `Reply` that was dropped without sending a value.
     pub(crate) fn on_reply_dropped(&self) {
         let notification = {
@@ -251,13 +280,13 @@ impl<R> ReplySlot<R> {
     /// Cancels the ask. A handler that has not started never will, and a late reply is dropped by
     /// its sender. Returns `Refused` if the message was certainly not handled.
     pub(crate) fn abandon(&self) -> Outcome {
-        let (stage, phase, waker) = {
+        let (stage, phase, waker, close_signal) = {
             let mut state = self.state.lock();
             let stage = self.stage.swap(stage::CLOSED, Ordering::AcqRel);
             let phase = std::mem::replace(&mut state.phase, Phase::Taken);
-            (stage, phase, state.waker.take())
+            (stage, phase, state.waker.take(), state.close_signal.take())
         };
-        drop(waker);
+        drop((waker, close_signal));
 
         match phase {
             Phase::Waiting if stage == stage::QUEUED => Outcome::Refused,
@@ -289,8 +318,11 @@ impl<R> ReplySlot<R> {
     /// Fails the ask, unless it has already completed. `make_error` receives the previous stage,
     /// which shows whether the handler had started.
     fn fail_with(&self, make_error: impl FnOnce(u32) -> AskError) {
+        let close_signal;
         let notification = {
             let mut state = self.state.lock();
+            close_signal = state.close_signal.take();
+
             match state.phase {
                 Phase::Waiting | Phase::WaitingRemote | Phase::ReplyDropped => {
                     let stage = self.stage.swap(stage::CLOSED, Ordering::AcqRel);
@@ -300,6 +332,7 @@ impl<R> ReplySlot<R> {
             }
         };
 
+        drop(close_signal);
         notification.deliver();
     }
 

@@ -245,6 +245,7 @@ impl InboundQueue {
         scope.ask_reply_id = metadata
             .and_then(|metadata| metadata.reply_id)
             .map(NonZeroU64::get);
+        scope.ask_expires_at = metadata.and_then(|metadata| metadata.expires_at(batch.sent_at));
         scope.loss_count = batch.loss_count;
 
         let (decoded, mut scope) = scope.decode_with(body, decode);

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::ser::Error as _;
 use serde::{Serialize, Serializer};
+use tokio::time::Instant;
 
 use super::Association;
 use super::ref_counting::WireRef;
@@ -104,6 +105,8 @@ pub(in crate::remote) struct CodecScope {
     pub(in crate::remote) skipped: Vec<Descriptor>,
     /// The ID of the reply that the sender awaits, if the message is an ask.
     pub(in crate::remote) ask_reply_id: Option<u64>,
+    /// When decoding, the time at which the sender stops waiting for that reply.
+    pub(in crate::remote) ask_expires_at: Option<Instant>,
     /// When decoding, the number of times the peer had been declared lost when the message arrived.
     /// A later loss invalidates the message's replies.
     pub(in crate::remote) loss_count: u64,
@@ -140,6 +143,7 @@ impl CodecScope {
             descriptors: VecDeque::new(),
             skipped: Vec::new(),
             ask_reply_id: None,
+            ask_expires_at: None,
             loss_count: association.inbound_asks.loss_count(),
             trace: None,
             time_to_deadline: None,

@@ -3,6 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use futures::future::BoxFuture;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
 use super::Association;
 use super::codec_scope::{self, Message};
 use crate::refs::AskError;
@@ -21,6 +25,8 @@ pub(in crate::remote) struct InboundAsks {
     pending: AtomicUsize,
     /// The number of times the peer has been lost. Each loss invalidates all its pending asks.
     loss_count: AtomicU64,
+    /// Notified after each loss of the peer.
+    lost: Notify,
 }
 
 impl InboundAsks {
@@ -32,6 +38,16 @@ impl InboundAsks {
     /// Invalidates all asks received from the peer, which is lost. Their replies will be dropped.
     pub(in crate::remote) fn record_peer_loss(&self) {
         self.loss_count.fetch_add(1, Ordering::Relaxed);
+        self.lost.notify_waiters();
+    }
+
+    /// Waits until the peer has been lost more than `loss_count` times.
+    async fn wait_for_loss(&self, loss_count: u64) {
+        // Created first, so that it sees a loss that the check misses.
+        let lost = self.lost.notified();
+        if self.loss_count() == loss_count {
+            lost.await;
+        }
     }
 }
 
@@ -43,6 +59,8 @@ pub(in crate::remote) struct RemoteReply {
     /// The number of times the peer had been declared lost when the ask arrived. A later loss
     /// invalidates this reply.
     loss_count: u64,
+    /// The time at which the caller stops waiting. Unknown for a reply that the peer has forwarded.
+    pub(in crate::remote) expires_at: Option<Instant>,
 }
 
 impl RemoteReply {
@@ -63,6 +81,7 @@ impl RemoteReply {
             association: Arc::clone(association),
             reply_id,
             loss_count,
+            expires_at: None,
         };
 
         if pending >= MAX_INBOUND_ASKS {
@@ -88,6 +107,20 @@ impl<R: Message> ReplySink<R> for RemoteReply {
 
     fn is_awaited(&self) -> bool {
         self.is_peer_alive()
+    }
+
+    fn closed(&self) -> BoxFuture<'static, ()> {
+        let association = Arc::clone(&self.association);
+        let loss_count = self.loss_count;
+        let expires_at = self.expires_at;
+
+        Box::pin(async move {
+            let lost = association.inbound_asks.wait_for_loss(loss_count);
+            match expires_at {
+                Some(expires_at) => timeout_at(expires_at, lost).await.unwrap_or_default(),
+                None => lost.await,
+            }
+        })
     }
 }
 

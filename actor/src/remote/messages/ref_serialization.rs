@@ -115,7 +115,7 @@ impl<'de, R: Message> Deserialize<'de> for Reply<R> {
                 return Err(codec_scope::UNLISTED_DESCRIPTOR);
             }
 
-            let remote_reply =
+            let mut remote_reply =
                 match RemoteReply::new(&scope.association, reply_id, scope.loss_count) {
                     Ok(remote_reply) => remote_reply,
                     Err(error) => {
@@ -124,8 +124,11 @@ impl<'de, R: Message> Deserialize<'de> for Reply<R> {
                     }
                 };
 
+            let is_own_ask = scope.ask_reply_id == Some(reply_id);
+            remote_reply.expires_at = scope.ask_expires_at.filter(|_| is_own_ask);
+
             let (reply, slot) = Self::with_sink(remote_reply);
-            if scope.ask_reply_id == Some(reply_id) {
+            if is_own_ask {
                 scope.attachment = Some(slot);
             }
 
