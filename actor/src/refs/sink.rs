@@ -9,9 +9,10 @@ use futures::Sink;
 use tokio::task::coop;
 
 use super::actor_ref::ActorRef;
-use super::delivery_traits::Deliver;
+use super::current_actor;
+use super::delivery_traits::{Deliver, Undelivered};
 use super::error::SendError;
-use crate::mailbox::{Envelope, Reservation};
+use crate::mailbox::{Envelope, RefusalReason, Refused, Reservation};
 
 /// A [`Sink`] that sends items to an actor's mailbox. See [`ActorRef::sink`].
 ///
@@ -25,13 +26,10 @@ impl<M: Send + 'static> ActorRef<M> {
     /// Returns a [`Sink`] that waits for mailbox capacity before it accepts an item. Unlike
     /// [`tell`](Self::tell), it has no timeout and waits as long as the actor is alive.
     ///
-    /// The sink does not detect self-sends either: a handler that uses it to send to its own full
-    /// mailbox deadlocks until the actor is killed. Send from a task
-    /// ([`Context::spawn_task`](crate::Context::spawn_task)) instead.
-    ///
     /// # Errors
     ///
-    /// The sink fails with a [`SendError`], which contains the item.
+    /// The sink fails with a [`SendError`], which contains the item. A handler that fills its own
+    /// mailbox gets [`SendError::SelfFull`].
     ///
     /// # Cancel safety
     ///
@@ -63,14 +61,19 @@ impl<M: Send + 'static> Sink<M> for ActorSink<M> {
         let this = &mut *self;
         // Consume cooperative budget, or a mailbox that never blocks would starve other tasks.
         let budget = ready!(coop::poll_proceed(cx));
-        match this.target.poll_reserve(&mut this.reservation, cx) {
-            Poll::Pending => Poll::Pending,
-            // If the mailbox refuses or drops new messages, `start_send` handles that.
-            Poll::Ready(_) => {
-                budget.made_progress();
-                Poll::Ready(Ok(()))
+        let reserved = this.target.poll_reserve(&mut this.reservation, cx);
+        if reserved.is_pending() {
+            if !current_actor::is(&*this.target) {
+                return Poll::Pending;
             }
+
+            // A handler would wait for its own mailbox forever.
+            this.release();
         }
+
+        // Without a slot, `start_send` refuses or drops the item, which is not known here.
+        budget.made_progress();
+        Poll::Ready(Ok(()))
     }
 
     fn start_send(mut self: Pin<&mut Self>, message: M) -> Result<(), Self::Error> {
@@ -81,7 +84,14 @@ impl<M: Send + 'static> Sink<M> for ActorSink<M> {
         } else {
             this.target.push(envelope)
         };
-        result.map_err(SendError::from)
+
+        result.map_err(|undelivered| match undelivered {
+            Undelivered::Refused(Refused {
+                envelope,
+                reason: RefusalReason::Full { may_wait: true },
+            }) if current_actor::is(&*this.target) => SendError::SelfFull(envelope.message),
+            other => other.into(),
+        })
     }
 
     fn poll_flush(self: Pin<&mut Self>, _cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
