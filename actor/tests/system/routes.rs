@@ -33,9 +33,10 @@ struct Player;
 
 #[actor]
 impl Player {
+    /// Takes a `Reply`, so that a cycle of these asks lasts until a timeout.
     #[message]
-    async fn pass(&mut self, next: Vec<ActorRef<PlayerMsg>>) -> bool {
-        next[0].pass(next[1..].to_vec()).await.is_ok()
+    async fn pass(&mut self, next: Vec<ActorRef<PlayerMsg>>, reply: Reply<bool>) {
+        reply.send(next[0].pass(next[1..].to_vec()).await.is_ok());
     }
 
     #[message]

@@ -17,6 +17,7 @@ fn ask_errors_map_to_status_codes_that_do_not_promise_a_safe_retry() {
         (AskError::Expired, 504, Code::DeadlineExceeded),
         (AskError::Timeout, 504, Code::DeadlineExceeded),
         (AskError::SelfFull, 500, Code::Internal),
+        (AskError::Cycle(Vec::new().into()), 500, Code::Internal),
         (AskError::Unprocessable, 500, Code::Internal),
         (AskError::ZeroTimeout, 500, Code::Internal),
         (AskError::NoReply, 500, Code::Internal),

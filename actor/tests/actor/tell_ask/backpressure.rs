@@ -273,6 +273,31 @@ async fn sink_waits_for_capacity_and_releases_its_permit_on_drop() {
     assert_eq!(harness.log(), ["1", "2", "3"]);
 }
 
+struct Looper;
+
+#[actor]
+impl Looper {
+    #[message]
+    async fn fill(&mut self, ctx: &mut greenroom::Context<Self>) -> SendError<()> {
+        let mut sink = ctx.myself().sink();
+        loop {
+            if let Err(error) = sink.send(LooperMsg::Nothing).await {
+                return error.without_message();
+            }
+        }
+    }
+
+    #[message]
+    fn nothing(&mut self) {}
+}
+
+#[tokio::test(start_paused = true)]
+async fn handler_that_fills_its_own_sink_gets_self_full() {
+    let system = System::new("sink");
+    let looper = system.spawn_value(Looper).await.unwrap();
+    assert_eq!(looper.fill().await.unwrap(), SendError::SelfFull(()));
+}
+
 #[tokio::test(start_paused = true)]
 async fn sink_displaces_a_message_only_when_it_sends_one() {
     let system = System::new("sink");

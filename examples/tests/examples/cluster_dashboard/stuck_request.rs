@@ -235,10 +235,11 @@ struct Worker;
 
 #[actor]
 impl Worker {
+    /// Takes a `Reply`, so that a cycle of these asks lasts until a timeout.
     #[message]
-    async fn relay(&mut self, next: Vec<ActorRef<WorkerMsg>>) -> bool {
+    async fn relay(&mut self, next: Vec<ActorRef<WorkerMsg>>, reply: Reply<bool>) {
         let relay = next[0].relay(next[1..].to_vec());
-        relay.timeout(Duration::from_secs(600)).await.is_ok()
+        reply.send(relay.timeout(Duration::from_secs(600)).await.is_ok());
     }
 
     #[message]
