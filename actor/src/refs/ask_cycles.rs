@@ -95,7 +95,7 @@ impl TimerCallback for Round {
     }
 }
 
-/// Refuses the first ask of `cycle` whose handler has not started, and returns whether there is one.
+/// Refuses the first ask of `cycle` that is still queued, and returns whether there is one.
 fn refuse_one(cycle: &[&WaitTarget]) -> bool {
     // Each ask was sent by the target of the one before it.
     let mut callers: Vec<_> = cycle.iter().map(|wait| wait.actor.path()).collect();

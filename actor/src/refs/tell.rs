@@ -374,13 +374,14 @@ impl WaitState {
     }
 
     fn poll_timeout(&mut self, target: &dyn AnyActor, cx: &Context<'_>) -> Poll<()> {
-        let timeout = self.timeout.unwrap_or(target.environment().default_timeout);
+        let environment = target.environment();
+        let timeout = self.timeout.unwrap_or(environment.default_timeout);
         let since = self.waiting_since;
         let (_, signal) = self.timer.get_or_insert_with(|| {
             let signal = Arc::new(TimeoutSignal::default());
             let since = since.unwrap_or_else(Instant::now);
             let expires_at = saturating_instant_add(since, timeout);
-            let driver = &target.environment().timer_driver;
+            let driver = &environment.timer_driver;
             let id = driver.schedule(expires_at, Arc::clone(&signal) as _);
             (id, signal)
         });
