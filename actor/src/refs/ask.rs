@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::future::Future;
+use std::mem;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -12,15 +13,18 @@ use greenroom_resilience::{Criticality, Outcome};
 use tokio::task::coop;
 use tokio::time::Instant;
 
-use super::DEFAULT_TIMEOUT;
-use super::current_actor::{self, WaitGuard};
 use super::delivery_traits::{AnyActor, Route, Router, Undelivered};
 use super::error::AskError;
 use super::reply::Reply;
-use super::reply_slot::{AskDeadline, ReplySlot};
+use super::reply_slot::{ReplySlot, TimeLimits};
+use super::wait::{AwaitedAsk, WaitGuard};
+use super::{ask_cycles, current_actor};
 use crate::environment::Environment;
 use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation};
 use crate::time::{TimerCallback, TimerId, instant_after};
+
+/// The shortest default timeout whose timer may be armed late, by up to 20 ms.
+const MIN_DEFERRED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The future returned by [`ActorRef::ask`](crate::ActorRef::ask).
 ///
@@ -52,8 +56,10 @@ struct Request<'a, M> {
 }
 
 /// The timeout state of an [`Ask`], independent of its message and reply types.
+#[derive(Default)]
 struct Timing {
-    timeout: Duration,
+    /// `None` for the default timeout of the system.
+    timeout: Option<Duration>,
     /// The caller's own deadline, excluding the timeouts of the resilience pipeline that runs this
     /// ask and enforces them itself. `None` if the ask does not run in a pipeline.
     outer_deadline: Option<OuterDeadline>,
@@ -93,22 +99,20 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
                 stage: Stage::Unsent,
             },
             slot,
-            timing: Timing {
-                timeout: DEFAULT_TIMEOUT,
-                outer_deadline: None,
-                has_waited: false,
-                timer: None,
-                wait_guard: None,
-            },
+            timing: Timing::default(),
         }
     }
 
-    /// Sets the total time to wait for mailbox capacity and the reply. Default: 5 s.
+    /// Sets the total time to wait for mailbox capacity and the reply. Default: the system's
+    /// [default timeout](crate::SystemBuilder::default_timeout).
+    ///
+    /// A message that is still queued by then is never handled. A handler that has started is not
+    /// affected.
     ///
     /// The current task's deadline applies if it is earlier. A zero timeout fails with
     /// [`AskError::ZeroTimeout`].
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timing.timeout = timeout;
+        self.timing.timeout = Some(timeout);
         self
     }
 
@@ -117,6 +121,39 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
     pub fn criticality(self, criticality: Criticality) -> Self {
         self.slot.set_criticality(criticality);
         self
+    }
+
+    /// Returns an ask that does not borrow its reference, so that it can run in a task. This costs
+    /// as much as cloning the reference.
+    ///
+    /// ```
+    /// # use greenroom::prelude::*;
+    /// # struct Rates;
+    /// # #[actor] impl Rates { #[message] fn rate(&mut self) -> u32 { 7 } }
+    /// # enum ShopMsg { Rated(Result<Result<u32, AskError>, Failure>) }
+    /// # fn demo<A: Actor<Msg = ShopMsg>>(
+    /// #     ctx: &mut Context<A>, rates: &ActorRef<RatesMsg>) -> ActorResult {
+    /// ctx.pipe_to_self(rates.rate().into_owned(), ShopMsg::Rated)?;
+    /// # Ok(()) }
+    /// ```
+    pub fn into_owned(mut self) -> Ask<'static, M, R> {
+        // What remains of `self` is a finished ask, whose destructor does nothing.
+        let request = Request {
+            route: self.request.route.to_static(),
+            router: self.request.router.take(),
+            message: self.request.message.take(),
+            stage: mem::replace(&mut self.request.stage, Stage::Done),
+        };
+
+        Ask {
+            request,
+            slot: Arc::clone(&self.slot),
+            timing: mem::take(&mut self.timing),
+        }
+    }
+
+    pub(super) fn environment(&self) -> &Arc<Environment> {
+        self.request.route.environment()
     }
 
     /// Marks this ask as an attempt of a pipeline, which enforces its own timeouts by canceling it.
@@ -172,30 +209,28 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
     /// timer that all asks share (a deferred wakeup): most replies arrive before it fires, and a
     /// separate timer would be a large part of the cost of an ask.
     fn schedule_timeout(&mut self, cx: &mut Context<'_>) {
-        // With the default timeout and no deadline, arming the timer slightly late is harmless.
-        let has_default_timeout = self.slot.deadline.is_unset();
-        let may_defer = !self.timing.has_waited && has_default_timeout;
-        let is_deferred = may_defer
-            && self
-                .request
-                .route
-                .environment()
-                .timer_driver
-                .defer_wakeup(cx);
+        let environment = self.request.route.environment();
+
+        // With a long default timeout and no deadline, arming the timer slightly late is harmless.
+        let may_defer = !self.timing.has_waited
+            && self.slot.limits.expiry.is_unset()
+            && environment.default_timeout >= MIN_DEFERRED_TIMEOUT;
+        let is_deferred = may_defer && environment.timer_driver.defer_wakeup(cx);
         if !is_deferred {
-            self.arm_timer();
+            self.start_waiting(cx);
         }
 
         self.timing.has_waited = true;
     }
 
     #[cold]
-    fn arm_timer(&mut self) {
+    fn start_waiting(&mut self, cx: &mut Context<'_>) {
         let slot = &self.slot;
         let target = || Arc::clone(&*self.request.route) as _;
         let environment = self.request.route.environment();
-        self.timing
-            .arm_timer(environment, &target, &slot.deadline, slot);
+
+        self.timing.arm_timer(environment, &slot.limits, slot);
+        self.timing.record_wait(environment, &target, slot, cx);
     }
 
     /// Completes with `error`. Consumes cooperative budget first, so that a loop of refused asks
@@ -245,8 +280,8 @@ impl<M: Send + 'static, R: Send + 'static> Ask<'_, M, R> {
     #[inline(never)]
     fn poll_slow(&mut self, cx: &mut Context<'_>) -> Poll<Result<R, AskError>> {
         if self.request.stage == Stage::Unsent {
-            let deadline = &self.slot.deadline;
-            let sent = self.request.send(&self.slot, deadline, &mut self.timing);
+            let limits = &self.slot.limits;
+            let sent = self.request.send(&self.slot, limits, &mut self.timing);
             if let Err(error) = sent {
                 return self.on_refused(error, cx);
             }
@@ -315,6 +350,8 @@ trait AnyReplySlot {
     fn attachment(&self) -> Arc<dyn Attachment>;
 
     fn timer_callback(&self) -> Arc<dyn TimerCallback>;
+
+    fn awaited_ask(&self) -> Arc<dyn AwaitedAsk>;
 }
 
 impl<R: Send + 'static> AnyReplySlot for Arc<ReplySlot<R>> {
@@ -325,6 +362,10 @@ impl<R: Send + 'static> AnyReplySlot for Arc<ReplySlot<R>> {
     fn timer_callback(&self) -> Arc<dyn TimerCallback> {
         Self::clone(self)
     }
+
+    fn awaited_ask(&self) -> Arc<dyn AwaitedAsk> {
+        Self::clone(self)
+    }
 }
 
 impl<M> Request<'_, M> {
@@ -332,14 +373,14 @@ impl<M> Request<'_, M> {
     fn send(
         &mut self,
         slot: &dyn AnyReplySlot,
-        ask_deadline: &AskDeadline,
+        limits: &TimeLimits,
         timing: &mut Timing,
     ) -> Result<(), AskError> {
         let Some(message) = self.message.take() else {
             return Ok(());
         };
 
-        if timing.timeout.is_zero() {
+        if timing.timeout == Some(Duration::ZERO) {
             return Err(self.refuse(message, AskError::ZeroTimeout));
         }
 
@@ -353,9 +394,8 @@ impl<M> Request<'_, M> {
             self.router = Some(router);
         }
 
-        // The default deadline is computed lazily: reading the clock costs as much as a send.
-        if task_deadline.is_some() || timing.timeout != DEFAULT_TIMEOUT {
-            timing.set_deadline(ask_deadline, task_deadline, self.route.environment());
+        if task_deadline.is_some() || timing.timeout.is_some() {
+            timing.set_limits(limits, task_deadline, self.route.environment());
         }
 
         self.push(message, slot, timing)
@@ -461,45 +501,82 @@ impl<M> Request<'_, M> {
 
 impl Timing {
     /// Arms the timer, unless it is already armed, for the earlier of the timeout and the task's
-    /// deadline. Also registers the wait for `inspect()`.
+    /// deadline.
     fn arm_timer(
         &mut self,
         environment: &Environment,
-        target: &dyn Fn() -> Arc<dyn AnyActor>,
-        ask_deadline: &AskDeadline,
+        limits: &TimeLimits,
         slot: &dyn AnyReplySlot,
     ) {
         if self.timer.is_none() {
             let expires_at = match self.outer_deadline {
-                None => ask_deadline.instant(environment).unwrap_or_else(|| {
-                    self.set_deadline(ask_deadline, Deadline::current(), environment)
+                None => limits.expiry.get(environment).unwrap_or_else(|| {
+                    let expires_at = self.expiry(Deadline::current(), environment);
+                    limits.expiry.set(expires_at, environment);
+                    expires_at
                 }),
-                Some(OuterDeadline(deadline)) => self.effective_deadline(deadline),
+                Some(OuterDeadline(deadline)) => self.expiry(deadline, environment),
             };
 
             let driver = &environment.timer_driver;
             self.timer = Some(driver.schedule(expires_at, slot.timer_callback()));
         }
+    }
 
-        if self.wait_guard.is_none() {
-            self.wait_guard = WaitGuard::register(target);
+    /// Records that the current actor, if any, waits for the ask, and checks for a cycle.
+    fn record_wait(
+        &mut self,
+        environment: &Environment,
+        target: &dyn Fn() -> Arc<dyn AnyActor>,
+        slot: &dyn AnyReplySlot,
+        cx: &mut Context<'_>,
+    ) {
+        match &self.wait_guard {
+            Some(guard) if guard.is_current() => return guard.record_poll(),
+            // The ask may have moved to a task or to another actor.
+            _ => self.wait_guard = None,
+        }
+
+        let Some(waiter) = current_actor::get() else {
+            return;
+        };
+
+        // Without a timer thread, a deferred wakeup would cost more than the record that it saves.
+        let driver = &environment.timer_driver;
+        let may_defer = !self.has_waited && driver.has_thread();
+        let is_deferred = may_defer && driver.defer_wakeup(cx);
+        if !is_deferred {
+            let guard = WaitGuard::register(waiter, target(), Some(slot.awaited_ask()));
+            ask_cycles::check(&guard.target);
+            self.wait_guard = Some(guard);
         }
     }
 
-    fn set_deadline(
+    /// Records when the caller stops waiting, and which deadline the handler inherits.
+    fn set_limits(
         &self,
-        ask_deadline: &AskDeadline,
-        deadline: Option<Deadline>,
+        limits: &TimeLimits,
+        task_deadline: Option<Deadline>,
         environment: &Environment,
-    ) -> Instant {
-        let expires_at = self.effective_deadline(deadline);
-        ask_deadline.set(expires_at, environment);
-        expires_at
+    ) {
+        // The default expiry is computed lazily: reading the clock costs as much as a send.
+        if task_deadline.is_none() && self.timeout == Some(environment.default_timeout) {
+            return;
+        }
+
+        let expires_at = self.expiry(task_deadline, environment);
+        limits.expiry.set(expires_at, environment);
+
+        // Inside a guarded ask, the task's deadline includes the timeouts of the pipeline.
+        let inherited = self.outer_deadline.map_or(task_deadline, |outer| outer.0);
+        if let Some(deadline) = inherited {
+            limits.deadline.set(deadline.instant(), environment);
+        }
     }
 
-    /// Returns the earlier of `deadline` and the expiry of the timeout, measured from now.
-    fn effective_deadline(&self, deadline: Option<Deadline>) -> Instant {
-        let timeout_at = instant_after(self.timeout);
+    /// Returns the earlier of `deadline` and the end of the timeout, measured from now.
+    fn expiry(&self, deadline: Option<Deadline>, environment: &Environment) -> Instant {
+        let timeout_at = instant_after(self.timeout.unwrap_or(environment.default_timeout));
         deadline.map_or(timeout_at, |deadline| timeout_at.min(deadline.instant()))
     }
 }

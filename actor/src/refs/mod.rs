@@ -3,6 +3,7 @@
 mod actor_ref;
 mod adapter;
 mod ask;
+mod ask_cycles;
 mod blocking;
 mod call_target;
 pub(crate) mod current_actor;
@@ -18,6 +19,7 @@ mod sink;
 #[cfg(any(feature = "axum", feature = "tonic"))]
 mod status;
 mod tell;
+mod wait;
 
 pub use actor_ref::ActorRef;
 pub(crate) use actor_ref::terminated;
@@ -37,11 +39,6 @@ pub use resilience::{
 pub use service::{ActorService, ServiceAsk};
 pub use sink::ActorSink;
 pub use tell::Tell;
+pub(crate) use wait::WaitTarget;
 
-use std::time::Duration;
-
-/// The default time that a tell waits for mailbox capacity and an ask waits for its reply: 5 s.
-///
-/// This is longer than any pause of a healthy actor, and short enough to detect a stuck one before
-/// users notice.
-pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+pub use crate::environment::DEFAULT_TIMEOUT;

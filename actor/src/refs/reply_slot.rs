@@ -1,20 +1,22 @@
 //! The shared state of one ask: a single allocation held by the caller, `Reply` and mailbox.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use greenroom_resilience::deadline::Deadline;
 use greenroom_resilience::{Criticality, Outcome};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::DEFAULT_TIMEOUT;
 use super::error::AskError;
+use super::wait::AwaitedAsk;
 use crate::environment::Environment;
 use crate::mailbox::{Attachment, HandlerStatus, RefusalReason, StartDecision};
 use crate::sync::SpinLock;
-use crate::time::{TimerCallback, instant_after};
+use crate::time::TimerCallback;
 
 /// A destination that an ask's result is forwarded to, instead of being stored for the caller.
 pub(crate) trait ReplySink<R>: Send {
@@ -22,6 +24,9 @@ pub(crate) trait ReplySink<R>: Send {
 
     /// Returns whether a caller may still be waiting for the forwarded result.
     fn is_awaited(&self) -> bool;
+
+    /// Returns a future that completes when the caller is known to have stopped waiting.
+    fn closed(&self) -> BoxFuture<'static, ()>;
 }
 
 /// The state shared by the caller and the handler of one ask.
@@ -30,9 +35,11 @@ pub(crate) trait ReplySink<R>: Send {
 /// on whether the timeout or the start of the handler comes first.
 pub(crate) struct ReplySlot<R> {
     stage: AtomicU32,
-    pub(super) deadline: AskDeadline,
+    pub(super) limits: TimeLimits,
     /// The message's criticality, as an index into [`Criticality::ALL`]. Set before it is sent.
-    criticality: AtomicU32,
+    criticality: AtomicU8,
+    /// Whether the reply may come from elsewhere than the handler that has received the message.
+    is_deferred: AtomicBool,
     state: SpinLock<State<R>>,
 }
 
@@ -40,6 +47,8 @@ struct State<R> {
     phase: Phase<R>,
     waker: Option<Waker>,
     sink: Option<Box<dyn ReplySink<R>>>,
+    /// Dropped when the caller stops waiting, which completes [`ReplySlot::closed`].
+    close_signal: Option<oneshot::Sender<()>>,
 }
 
 impl<R> State<R> {
@@ -99,20 +108,26 @@ impl<R> ReplySlot<R> {
             phase: Phase::Waiting,
             waker: None,
             sink,
+            close_signal: None,
         };
 
         Self {
             stage: AtomicU32::new(stage::QUEUED),
-            deadline: AskDeadline::new(),
-            criticality: AtomicU32::new(Criticality::default() as u32),
+            limits: TimeLimits::default(),
+            criticality: AtomicU8::new(Criticality::default() as u8),
+            is_deferred: AtomicBool::new(false),
             state: SpinLock::new(state),
         }
     }
 
     /// Sets the message's criticality for load shedding.
     pub(super) fn set_criticality(&self, criticality: Criticality) {
-        self.criticality
-            .store(criticality as u32, Ordering::Relaxed);
+        self.criticality.store(criticality as u8, Ordering::Relaxed);
+    }
+
+    /// Records that the reply no longer depends on the running handler.
+    pub(super) fn defer(&self) {
+        self.is_deferred.store(true, Ordering::Relaxed);
     }
 
     /// Completes the ask with `value`, or returns `value` if the caller is no longer waiting.
@@ -124,7 +139,7 @@ impl<R> ReplySlot<R> {
                 return Err(value);
             }
 
-            self.deadline.mark_replied();
+            self.limits.deadline.clear();
             self.complete(&mut state, Ok(value))
         };
 
@@ -170,6 +185,27 @@ impl<R> ReplySlot<R> {
         matches!(state.phase, Phase::Waiting) && state.is_awaited()
     }
 
+    /// Returns a future that completes when the caller stops waiting. An earlier one completes now.
+    pub(super) fn closed(&self) -> BoxFuture<'static, ()> {
+        let (sender, receiver) = oneshot::channel();
+
+        let mut state = self.state.lock();
+        if let Some(sink) = &state.sink {
+            return sink.closed();
+        }
+
+        let unused = match state.phase {
+            Phase::Waiting => state.close_signal.replace(sender),
+            _ => Some(sender),
+        };
+        drop((state, unused));
+
+        Box::pin(async move {
+            // Nothing is ever sent, so this returns an error when the sender is dropped.
+            let _ = receiver.await;
+        })
+    }
+
     /// Handles a `Reply` that was dropped without sending a value.
     pub(crate) fn on_reply_dropped(&self) {
         let notification = {
@@ -180,7 +216,7 @@ impl<R> ReplySlot<R> {
                     Notification::Noop
                 }
                 (Phase::Waiting, _) => {
-                    self.deadline.mark_replied();
+                    self.limits.deadline.clear();
                     self.complete(&mut state, Err(AskError::NoReply))
                 }
                 _ => Notification::Noop,
@@ -244,13 +280,13 @@ impl<R> ReplySlot<R> {
     /// Cancels the ask. A handler that has not started never will, and a late reply is dropped by
     /// its sender. Returns `Refused` if the message was certainly not handled.
     pub(crate) fn abandon(&self) -> Outcome {
-        let (stage, phase, waker) = {
+        let (stage, phase, waker, close_signal) = {
             let mut state = self.state.lock();
             let stage = self.stage.swap(stage::CLOSED, Ordering::AcqRel);
             let phase = std::mem::replace(&mut state.phase, Phase::Taken);
-            (stage, phase, state.waker.take())
+            (stage, phase, state.waker.take(), state.close_signal.take())
         };
-        drop(waker);
+        drop((waker, close_signal));
 
         match phase {
             Phase::Waiting if stage == stage::QUEUED => Outcome::Refused,
@@ -282,8 +318,11 @@ impl<R> ReplySlot<R> {
     /// Fails the ask, unless it has already completed. `make_error` receives the previous stage,
     /// which shows whether the handler had started.
     fn fail_with(&self, make_error: impl FnOnce(u32) -> AskError) {
+        let close_signal;
         let notification = {
             let mut state = self.state.lock();
+            close_signal = state.close_signal.take();
+
             match state.phase {
                 Phase::Waiting | Phase::WaitingRemote | Phase::ReplyDropped => {
                     let stage = self.stage.swap(stage::CLOSED, Ordering::AcqRel);
@@ -293,6 +332,7 @@ impl<R> ReplySlot<R> {
             }
         };
 
+        drop(close_signal);
         notification.deliver();
     }
 
@@ -322,38 +362,45 @@ impl<R> Notification<R> {
 
 impl<R: Send> Attachment for ReplySlot<R> {
     fn on_start(&self, _instance: u32) -> StartDecision {
-        let try_start_from = |from| self.try_advance(from, stage::RUNNING);
+        if self.try_advance(stage::QUEUED, stage::RUNNING) {
+            return StartDecision::Proceed;
+        }
 
         // The stage is `RELEASED` if a handler stashed the message earlier.
-        if try_start_from(stage::QUEUED) || try_start_from(stage::RELEASED) {
-            StartDecision::Proceed
-        } else {
-            StartDecision::Expired
+        if self.try_advance(stage::RELEASED, stage::RUNNING) {
+            self.is_deferred.store(false, Ordering::Relaxed);
+            return StartDecision::Proceed;
         }
+
+        StartDecision::Expired
     }
 
-    fn on_resume(&self, environment: &Environment) {
-        if self.deadline.is_unset() {
-            self.deadline
-                .set(instant_after(DEFAULT_TIMEOUT), environment);
-        }
-
+    fn on_resume(&self) {
         // Fails harmlessly if the ask is already closed.
         self.try_advance(stage::RELEASED, stage::RUNNING);
     }
 
     fn criticality(&self) -> Criticality {
-        Criticality::ALL[self.criticality.load(Ordering::Relaxed) as usize]
+        Criticality::ALL[usize::from(self.criticality.load(Ordering::Relaxed))]
     }
 
     #[inline]
     fn deadline(&self, environment: &Environment) -> Option<Deadline> {
-        self.deadline.deadline(environment)
+        self.limits.deadline.get(environment).map(Deadline::at)
+    }
+
+    #[cfg(feature = "remote")]
+    fn expires_at(&self, environment: &Environment) -> Option<Instant> {
+        self.limits.expiry.get(environment)
     }
 
     fn on_poll_end(&self, status: &HandlerStatus) {
         if self.stage.load(Ordering::Acquire) == stage::CLOSED {
             return;
+        }
+
+        if !matches!(status, HandlerStatus::Pending) {
+            self.defer();
         }
 
         let notification = {
@@ -396,6 +443,37 @@ impl<R: Send> Attachment for ReplySlot<R> {
     }
 }
 
+impl<R: Send> AwaitedAsk for ReplySlot<R> {
+    fn depends_on_running_hook(&self) -> bool {
+        let state = self.state.lock();
+        let is_queued = self.stage.load(Ordering::Acquire) == stage::QUEUED;
+        let is_pending = matches!(state.phase, Phase::Waiting | Phase::ReplyDropped);
+        is_pending && (is_queued || !self.is_deferred.load(Ordering::Relaxed))
+    }
+
+    fn wake_caller(&self) {
+        let waker = self.state.lock().waker.take();
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+    }
+
+    fn refuse(&self, error: AskError) -> bool {
+        let notification = {
+            let mut state = self.state.lock();
+            let is_refused = self.try_advance(stage::QUEUED, stage::CLOSED);
+            if !is_refused {
+                return false;
+            }
+
+            self.complete(&mut state, Err(error))
+        };
+
+        notification.deliver();
+        true
+    }
+}
+
 impl<R: Send> TimerCallback for ReplySlot<R> {
     fn fire(self: Arc<Self>) {
         self.fail_with(|stage| match stage {
@@ -405,60 +483,45 @@ impl<R: Send> TimerCallback for ReplySlot<R> {
     }
 }
 
-/// The deadline of one ask, in nanoseconds since the system was created. The caller sets it and the
-/// handler's task reads it.
+/// The time limits of one ask, which its caller sets.
+#[derive(Default)]
+pub(super) struct TimeLimits {
+    /// The time at which the caller stops waiting. With the default timeout and no deadline, it is
+    /// unset until the caller arms its timer.
+    pub(super) expiry: AtomicInstant,
+    /// The deadline that the handler inherits, until it has replied.
+    pub(super) deadline: AtomicInstant,
+}
+
+/// An optional instant, in nanoseconds since the system was created, or 0 if it is unset.
 ///
-/// An atomic, because it is read on every poll of the handler. Relaxed ordering suffices, because
-/// it guards no other data.
-#[derive(Debug)]
-pub(super) struct AskDeadline(AtomicU64);
+/// An atomic, because a deadline is read on every poll of the handler. Relaxed ordering suffices,
+/// because it guards no other data.
+#[derive(Default)]
+pub(super) struct AtomicInstant(AtomicU64);
 
-/// The `AskDeadline` value for a deadline that has not been computed yet.
-const UNSET: u64 = 0;
-/// The `AskDeadline` value once the reply is sent: the deadline no longer applies to the handler.
-const REPLIED: u64 = u64::MAX;
-
-impl AskDeadline {
-    const fn new() -> Self {
-        Self(AtomicU64::new(UNSET))
-    }
-
+impl AtomicInstant {
     pub(super) fn set(&self, instant: Instant, environment: &Environment) {
-        let nanos = instant
-            .saturating_duration_since(environment.origin)
-            .as_nanos();
-        let nanos = u64::try_from(nanos)
-            .unwrap_or(u64::MAX)
-            .clamp(UNSET + 1, REPLIED - 1);
-
-        // Do not overwrite `REPLIED`: the reply may already have been sent.
-        let update = |current| (current != REPLIED).then_some(nanos);
-        let _ = self
-            .0
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, update);
+        let elapsed = instant.saturating_duration_since(environment.origin);
+        let nanos = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
+        self.0.store(nanos.max(1), Ordering::Relaxed);
     }
 
-    /// Returns the deadline, or `None` if it is unset or the reply has been sent.
-    pub(super) fn instant(&self, environment: &Environment) -> Option<Instant> {
+    #[inline]
+    pub(super) fn get(&self, environment: &Environment) -> Option<Instant> {
         match self.0.load(Ordering::Relaxed) {
-            UNSET | REPLIED => None,
+            0 => None,
             nanos => environment.origin.checked_add(Duration::from_nanos(nanos)),
         }
     }
 
-    /// Returns the deadline that applies to the handler.
     #[inline]
-    pub(super) fn deadline(&self, environment: &Environment) -> Option<Deadline> {
-        self.instant(environment).map(Deadline::at)
-    }
-
     pub(super) fn is_unset(&self) -> bool {
-        self.0.load(Ordering::Relaxed) == UNSET
+        self.0.load(Ordering::Relaxed) == 0
     }
 
-    /// Clears the deadline once the reply has been sent.
     #[inline]
-    fn mark_replied(&self) {
-        self.0.store(REPLIED, Ordering::Relaxed);
+    fn clear(&self) {
+        self.0.store(0, Ordering::Relaxed);
     }
 }

@@ -13,10 +13,11 @@ use futures::task::AtomicWaker;
 use greenroom_resilience::Criticality;
 use tokio::time::Instant;
 
-use super::DEFAULT_TIMEOUT;
-use super::current_actor::{self, WaitGuard};
+use super::current_actor;
 use super::delivery_traits::{AnyActor, Deliver, Route, Router, Undelivered};
 use super::error::{SendError, TrySendError};
+use super::wait::WaitGuard;
+use crate::environment::Environment;
 use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation, StartDecision};
 use crate::time::{TimerCallback, TimerDriver, TimerId, instant_after, saturating_instant_add};
 
@@ -56,7 +57,8 @@ struct Extras<M> {
 /// A tell's send options and the state of its wait for mailbox capacity. Separate from [`Extras`]
 /// because it does not depend on the message type.
 struct WaitState {
-    timeout: Duration,
+    /// `None` for the default timeout of the system.
+    timeout: Option<Duration>,
     deadline: Option<Duration>,
     criticality: Option<Criticality>,
     /// The time at which the mailbox was first found full. The timeout is measured from here.
@@ -79,7 +81,7 @@ impl<M> Default for Extras<M> {
 impl Default for WaitState {
     fn default() -> Self {
         Self {
-            timeout: DEFAULT_TIMEOUT,
+            timeout: None,
             deadline: None,
             criticality: None,
             waiting_since: None,
@@ -103,9 +105,9 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
     /// Sets how long to wait for mailbox capacity. A zero timeout fails with
     /// [`SendError::ZeroTimeout`].
     ///
-    /// Default: 5 s, which a healthy actor never reaches but which detects a stuck one.
+    /// Default: the system's [default timeout](crate::SystemBuilder::default_timeout).
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.extras_mut().wait.timeout = timeout;
+        self.extras_mut().wait.timeout = Some(timeout);
         self
     }
 
@@ -152,6 +154,10 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
     /// ```
     pub fn try_send(mut self) -> Result<(), TrySendError<M>> {
         Ok(self.push_now()?)
+    }
+
+    pub(super) fn environment(&self) -> &Arc<Environment> {
+        self.route.environment()
     }
 
     #[inline(never)]
@@ -231,7 +237,7 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
                 return self.poll_reservation(cx);
             }
 
-            if extras.wait.timeout.is_zero() {
+            if extras.wait.timeout == Some(Duration::ZERO) {
                 return Poll::Ready(Err(self.fail(SendError::ZeroTimeout)));
             }
 
@@ -312,7 +318,7 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
             .is_some_and(|router| self.route.reroute(&**router, message))
     }
 
-    fn fail(&mut self, make_error: fn(M) -> SendError<M>) -> SendError<M> {
+    pub(super) fn fail(&mut self, make_error: fn(M) -> SendError<M>) -> SendError<M> {
         self.message.take().map_or(SendError::Lost, make_error)
     }
 }
@@ -351,7 +357,8 @@ impl WaitState {
     /// Records that the current actor, if any, is waiting for `target`.
     fn register_wait(&mut self, target: Arc<dyn AnyActor>) {
         if self.wait_guard.is_none() {
-            self.wait_guard = WaitGuard::register(|| target);
+            self.wait_guard =
+                current_actor::get().map(|waiter| WaitGuard::register(waiter, target, None));
         }
     }
 
@@ -367,13 +374,14 @@ impl WaitState {
     }
 
     fn poll_timeout(&mut self, target: &dyn AnyActor, cx: &Context<'_>) -> Poll<()> {
-        let timeout = self.timeout;
+        let environment = target.environment();
+        let timeout = self.timeout.unwrap_or(environment.default_timeout);
         let since = self.waiting_since;
         let (_, signal) = self.timer.get_or_insert_with(|| {
             let signal = Arc::new(TimeoutSignal::default());
             let since = since.unwrap_or_else(Instant::now);
             let expires_at = saturating_instant_add(since, timeout);
-            let driver = &target.environment().timer_driver;
+            let driver = &environment.timer_driver;
             let id = driver.schedule(expires_at, Arc::clone(&signal) as _);
             (id, signal)
         });

@@ -245,11 +245,14 @@ impl InboundQueue {
         scope.ask_reply_id = metadata
             .and_then(|metadata| metadata.reply_id)
             .map(NonZeroU64::get);
+        scope.ask_expires_at = metadata.and_then(|metadata| metadata.expires_at(batch.sent_at));
         scope.loss_count = batch.loss_count;
 
         let (decoded, mut scope) = scope.decode_with(body, decode);
-        let inner = metadata
-            .map(|metadata| metadata.into_attachment(batch.sent_at, scope.attachment.take()));
+        let inner = metadata.map(|metadata| {
+            let reply = scope.attachment.take();
+            metadata.into_attachment(batch.sent_at, scope.time_to_deadline, reply)
+        });
         let attachment = match scope.trace {
             Some(trace) => Some(with_cause(Cause::Detached(trace), inner)),
             None => inner,

@@ -63,6 +63,12 @@ impl RemoteRef {
         };
         scope.descriptors.extend(trace.map(Descriptor::Trace));
 
+        let deadline = attachment.and_then(|attachment| attachment.deadline(self.environment()));
+        if let Some(deadline) = deadline {
+            let micros = u64::try_from(deadline.remaining().as_micros()).unwrap_or(u64::MAX);
+            scope.descriptors.push_back(Descriptor::Deadline(micros));
+        }
+
         scope
     }
 
@@ -241,15 +247,6 @@ impl AnyActor for RemoteRef {
     fn watch_needs_strong_ref(&self) -> bool {
         true
     }
-
-    // The wait-for graph does not extend across nodes.
-    fn add_wait_target(&self, _other: Arc<dyn AnyActor>) {}
-
-    fn wait_targets(&self) -> Vec<Arc<dyn AnyActor>> {
-        Vec::new()
-    }
-
-    fn remove_wait_target(&self, _address: usize) {}
 }
 
 impl Association {

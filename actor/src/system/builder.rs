@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use tokio::runtime::Handle;
 
 use super::system::System;
-use crate::environment::{Environment, Limits, RuntimeChoice, WallClock};
+use crate::environment::{DEFAULT_TIMEOUT, Environment, Limits, RuntimeChoice, WallClock};
 use crate::process::TaskSpawner;
 use crate::supervision::Strategy;
 use crate::trace::{Propagator, Tracer};
@@ -32,6 +32,7 @@ pub struct SystemBuilder {
     seed: Option<[u8; 32]>,
     wall_clock: WallClock,
     tracer: Tracer,
+    default_timeout: Duration,
     stop_grace: Duration,
     kill_grace: Duration,
     limits: Limits,
@@ -49,6 +50,7 @@ impl SystemBuilder {
             seed: None,
             wall_clock: WallClock::default(),
             tracer: Tracer::default(),
+            default_timeout: DEFAULT_TIMEOUT,
             stop_grace: Duration::from_secs(5),
             kill_grace: Duration::from_secs(5),
             limits: Limits::default(),
@@ -99,11 +101,21 @@ impl SystemBuilder {
         self
     }
 
+    /// Sets how long a tell waits for mailbox capacity, and an ask for its reply, unless the call
+    /// has a timeout of its own. Default: [5 s](DEFAULT_TIMEOUT). The minimum is 1 ms, and
+    /// `Duration::MAX` disables the timeout.
+    ///
+    /// It applies to the references that this system creates, including those to remote actors.
+    pub fn default_timeout(mut self, timeout: Duration) -> Self {
+        self.default_timeout = timeout.max(Duration::from_millis(1));
+        self
+    }
+
     /// Sets the time limit of the whole [shutdown](System::shutdown). Default: 25 s, which ends it
     /// before Kubernetes kills the process after 30 s.
     ///
-    /// So that a step that hangs leaves time for the later ones, the `Announce` and `Drain` hooks are
-    /// canceled after three quarters of `timeout`, and the actors are killed after nine tenths.
+    /// So that a step that hangs leaves time for the later ones, the `Announce` hooks are canceled
+    /// after 50% of `timeout` and the `Drain` hooks after 75%, and the actors are killed after 90%.
     pub fn shutdown_timeout(mut self, timeout: Duration) -> Self {
         self.limits.shutdown_timeout = timeout;
         self
@@ -232,6 +244,7 @@ impl SystemBuilder {
         environment.limits = self.limits;
         environment.wall_clock = self.wall_clock;
         environment.tracer = self.tracer;
+        environment.default_timeout = self.default_timeout;
         environment.shutdown_on_fatal_error = self.shutdown_on_fatal_error;
 
         System::from_environment(&Arc::new(environment), self.strategy)

@@ -20,7 +20,8 @@ use crate::watch_channel;
 
 /// The times at which the steps of a shutdown are cut short. Each leaves time for the later ones.
 struct Deadlines {
-    early_hooks: Instant,
+    announce_hooks: Instant,
+    drain_hooks: Instant,
     graceful_stop: Instant,
     kill: Instant,
     close_hooks: Instant,
@@ -32,7 +33,8 @@ impl Deadlines {
         let after_percent = |percent| saturating_instant_add(start, timeout / 100 * percent);
 
         Self {
-            early_hooks: after_percent(75),
+            announce_hooks: after_percent(50),
+            drain_hooks: after_percent(75),
             graceful_stop: after_percent(90),
             kill: after_percent(95),
             close_hooks: after_percent(100),
@@ -207,8 +209,11 @@ impl System {
         let deadlines = Deadlines::new(environment.limits.shutdown_timeout);
         let mut error = ShutdownError::default();
 
-        for phase in [ShutdownPhase::Announce, ShutdownPhase::Drain] {
-            let failed = self.run_phase(phase, deadlines.early_hooks).await;
+        for (phase, deadline) in [
+            (ShutdownPhase::Announce, deadlines.announce_hooks),
+            (ShutdownPhase::Drain, deadlines.drain_hooks),
+        ] {
+            let failed = self.run_phase(phase, deadline).await;
             error.failed_hooks.extend(failed);
         }
 

@@ -258,7 +258,7 @@ impl System {
     /// All hooks of all instances run on that thread, which is named after the actor. The thread is
     /// inside the context of the system's runtime but is not one of its workers, so hooks can call
     /// `Handle::block_on` and blocking methods such as
-    /// [`blocking_ask`](crate::ActorRef::blocking_ask).
+    /// [`Ask::blocking`](crate::Ask::blocking).
     ///
     /// Each instance is also created and dropped on that thread. With `#[actor(not_send)]`, its
     /// state and the futures of its hooks therefore need not be `Send`.

@@ -24,6 +24,9 @@ use tokio::sync::watch;
 
 use crate::warehouse::HttpWarehouse;
 
+/// How long the whole shutdown may take. Give the process longer than this before it is killed.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(80);
+
 /// How long running requests may take to finish during a shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -51,7 +54,9 @@ async fn main() -> Result<()> {
         .with_writer(std::io::stderr)
         .init();
 
-    let system = System::new(env!("CARGO_CRATE_NAME"));
+    let system = System::builder(env!("CARGO_CRATE_NAME"))
+        .shutdown_timeout(SHUTDOWN_TIMEOUT)
+        .build();
 
     // The first start waits for the other voters, and a signal must interrupt that too.
     tokio::select! {

@@ -10,11 +10,13 @@ use std::fmt::Display;
 use std::mem;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::ser::Error as _;
 use serde::{Serialize, Serializer};
+use tokio::time::Instant;
 
 use super::Association;
 use super::ref_counting::WireRef;
@@ -103,11 +105,15 @@ pub(in crate::remote) struct CodecScope {
     pub(in crate::remote) skipped: Vec<Descriptor>,
     /// The ID of the reply that the sender awaits, if the message is an ask.
     pub(in crate::remote) ask_reply_id: Option<u64>,
+    /// When decoding, the time at which the sender stops waiting for that reply.
+    pub(in crate::remote) ask_expires_at: Option<Instant>,
     /// When decoding, the number of times the peer had been declared lost when the message arrived.
     /// A later loss invalidates the message's replies.
     pub(in crate::remote) loss_count: u64,
     /// When decoding, the trace context in which the message was sent.
     pub(in crate::remote) trace: Option<TraceParent>,
+    /// When decoding, the time that was left until the caller's deadline when the ask was sent.
+    pub(in crate::remote) time_to_deadline: Option<Duration>,
     /// The metadata and callbacks that accompany the message through a mailbox. When decoding, it
     /// is set once the reply of an ask is decoded.
     pub(in crate::remote) attachment: Option<Arc<dyn Attachment>>,
@@ -137,8 +143,10 @@ impl CodecScope {
             descriptors: VecDeque::new(),
             skipped: Vec::new(),
             ask_reply_id: None,
+            ask_expires_at: None,
             loss_count: association.inbound_asks.loss_count(),
             trace: None,
+            time_to_deadline: None,
             attachment: None,
             is_reading: false,
             #[cfg(feature = "testkit")]
@@ -244,6 +252,11 @@ impl CodecScope {
 
         if let Some(Descriptor::Trace(trace)) = self.descriptors.front() {
             self.trace = Some(*trace);
+            self.descriptors.pop_front();
+        }
+
+        if let Some(Descriptor::Deadline(micros)) = self.descriptors.front() {
+            self.time_to_deadline = Some(Duration::from_micros(*micros));
             self.descriptors.pop_front();
         }
 
