@@ -66,6 +66,10 @@ impl Losses {
         *self.by_actor.lock() = Some(BTreeMap::new());
     }
 
+    pub(crate) fn is_recording(&self) -> bool {
+        self.by_actor.lock().is_some()
+    }
+
     /// Ends the recording, and returns the losses in the order of the actors' paths.
     pub(crate) fn finish_recording(&self) -> Vec<LostWork> {
         let by_actor = self.by_actor.lock().take();

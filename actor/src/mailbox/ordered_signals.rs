@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::time::Instant;
 
 use crate::failure::suppress_panic;
+use crate::id::ActorId;
 use crate::signal::Signal;
 
 /// A flag that is set when a signal must no longer be delivered: a newer watch will report the same
@@ -24,6 +25,9 @@ pub(crate) struct QueuedSignal<M> {
 pub(crate) enum SignalPayload<M> {
     /// A child or a watched actor has terminated.
     Lifecycle(Box<Signal>),
+    /// This child has been restarted. The signal itself is kept with the parent's children, so that
+    /// further restarts can be merged into it.
+    ChildRestarted(ActorId),
     /// The message that the actor supplied to `watch_with` or `after_queued`.
     Message(M),
     /// The timers that were due at this time may fire.

@@ -14,14 +14,13 @@ use super::task::{ActorTask, Lifecycle, TaskCore};
 use crate::behavior::{self, Actor, Passivation, SelfStop};
 use crate::dead_letters::DeadLetterReason;
 use crate::failure::{ActorResult, Failure};
+use crate::id::ActorId;
 use crate::mailbox::{
     Attachment, Envelope, HandlerStatus, Received, RefusalReason, SignalPayload, StartDecision,
 };
 use crate::signal::Signal;
 use crate::time::TimeSlice;
-use crate::tree::{
-    ActorCell, AnyCell, CellHeader, Children, flag, handle_child_events, message_spans,
-};
+use crate::tree::{ActorCell, AnyCell, CellHeader, flag, handle_child_events, message_spans};
 use crate::watchdog::ActivityRecorder;
 
 /// The control flags that the message loop must handle before the next message.
@@ -29,7 +28,7 @@ pub(super) const CONTROL_FLAGS: u32 = flag::KILL
     | flag::OVERDUE
     | flag::HALT
     | flag::CHILD_EVENTS
-    | flag::SIGNALS
+    | flag::ESCALATED
     | flag::TIMER
     | flag::PASSIVATION;
 
@@ -294,6 +293,10 @@ impl<A: Actor> ActorTask<A> {
                 SignalPayload::Lifecycle(signal) => {
                     MailboxPoll::Event(LoopEvent::Control(Some(signal)))
                 }
+                SignalPayload::ChildRestarted(child) => {
+                    let signal = take_restart_signal(&self.typed.ctx.cell.header, child);
+                    MailboxPoll::Event(LoopEvent::Control(signal))
+                }
                 SignalPayload::TimersDue(due_by) => {
                     self.typed.ctx.fire_timers(due_by);
                     MailboxPoll::Retry
@@ -418,14 +421,10 @@ impl<'a> Lifecycle<'a> {
             self.actor.queue_ticks();
         }
 
-        if header.has_flag(flag::SIGNALS) {
-            while let Some(signal) = next_signal(&*self.core.cell)? {
-                self.deliver_signal(signal).await?;
-            }
-
-            // Cleared last, so that an instance that fails and is resumed gets the other signals.
-            // Only this task sets the flag.
-            self.core.cell.header().clear_flags(flag::SIGNALS);
+        if header.clear_flags(flag::ESCALATED) != 0
+            && let Some(failure) = take_escalated_failure(&*self.core.cell)
+        {
+            return Err(Exit::Escalated(failure));
         }
 
         let origin = &self.core.cell.header().environment.origin;
@@ -576,13 +575,10 @@ pub(super) fn take_escalated_failure(cell: &dyn AnyCell) -> Option<Failure> {
         .flatten()
 }
 
-/// Returns the next child signal, or `Err` if a child's failure was escalated to this actor.
-fn next_signal(cell: &dyn AnyCell) -> Result<Option<Signal>, Exit> {
-    let next = |children: &mut Children| match children.escalated.take() {
-        Some(failure) => Err(Exit::Escalated(failure)),
-        None => Ok(children.signals.pop_front().map(|(_, signal)| signal)),
-    };
-    cell.header().with_children(next).unwrap_or(Ok(None))
+/// Takes the `ChildRestarted` signal of `child`, unless its instance has stopped since.
+fn take_restart_signal(header: &CellHeader, child: ActorId) -> Option<Box<Signal>> {
+    let signal = header.with_children(|children| children.signals.remove(&child));
+    signal.flatten().map(Box::new)
 }
 
 /// The state of the message that is being handled, kept so that a failure can be reported.

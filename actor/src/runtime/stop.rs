@@ -33,10 +33,8 @@ use crate::tree::{
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum StopHooks {
     Run,
-    /// The instance's state cannot be trusted, so the work of the hooks is lost.
+    /// The instance has not started, or its state cannot be trusted.
     Skip,
-    /// The instance has not started, so the hooks have nothing to do.
-    NotStarted,
 }
 
 impl StopHook {
@@ -158,17 +156,13 @@ impl Lifecycle<'_> {
         hooks: StopHooks,
     ) -> StopHooks {
         let header = self.core.cell.header();
-        if !self.actor.has_instance() || !hook.is_overridden(header) {
+        if hooks == StopHooks::Skip || !self.actor.has_instance() || !hook.is_overridden(header) {
             return hooks;
         }
 
-        match hooks {
-            StopHooks::Run if !header.has_flag(flag::KILL) => {}
-            StopHooks::Run | StopHooks::Skip => {
-                header.record_loss(Loss::FailedHook(hook.name()));
-                return StopHooks::Skip;
-            }
-            StopHooks::NotStarted => return hooks,
+        if header.has_flag(flag::KILL) {
+            self.record_skipped(hook);
+            return hooks;
         }
 
         start_grace_period(&self.core.cell, StopStage::Halting, 0);
@@ -178,7 +172,37 @@ impl Lifecycle<'_> {
 
         match result {
             Ok(()) => StopHooks::Run,
-            Err(_) => StopHooks::Skip,
+            Err(_) => {
+                self.record_skipped(StopHook::Stopped);
+                StopHooks::Skip
+            }
+        }
+    }
+
+    /// Records the loss of the hooks that `exit` keeps from running. This happens before an ask
+    /// learns of the exit, so that a shutdown that its caller then starts does not report it.
+    pub(super) fn record_hooks_skipped_by(&self, exit: &Exit) {
+        let is_trusted = match exit {
+            Exit::Killed | Exit::Halted { forced: true } => false,
+            Exit::Failed(failure) => !failure.is_panic(),
+            _ => true,
+        };
+
+        let header = self.core.cell.header();
+        if is_trusted || header.stats.state() != ActorState::Running {
+            return;
+        }
+
+        if !header.has_flag(flag::STOPPING_CHILDREN) {
+            self.record_skipped(StopHook::Stopping);
+        }
+        self.record_skipped(StopHook::Stopped);
+    }
+
+    fn record_skipped(&self, hook: StopHook) {
+        let header = self.core.cell.header();
+        if hook.is_overridden(header) {
+            header.record_loss(Loss::FailedHook(hook.name()));
         }
     }
 

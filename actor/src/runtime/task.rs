@@ -339,6 +339,7 @@ impl<'a> Lifecycle<'a> {
     /// Handles the exit of an instance. Breaks once the actor has terminated.
     fn handle_exit(mut self, exit: Exit) -> BoxFuture<'a, ControlFlow<()>> {
         Box::pin(async move {
+            self.record_hooks_skipped_by(&exit);
             self.fail_current_message(&exit);
             self.set_state(ActorState::Restarting);
 
@@ -401,7 +402,7 @@ impl<'a> Lifecycle<'a> {
                 } else {
                     InstanceHealth::Poisoned
                 };
-                self.record_and_report_failure(failure, health, StopHooks::NotStarted)
+                self.record_and_report_failure(failure, health, StopHooks::Skip)
                     .await
             }
             Exit::Escalated(failure) => {
@@ -488,7 +489,7 @@ impl<'a> Lifecycle<'a> {
             Exit::Failed(failure) | Exit::StartFailed(failure) => StopReason::Failed(failure),
             _ => StopReason::Killed,
         };
-        let next = self.terminate(reason.clone(), StopHooks::NotStarted).await;
+        let next = self.terminate(reason.clone(), StopHooks::Skip).await;
 
         // Finalize before reporting, so that the name is free when the spawner sees the failure.
         self.finalize(&reason);
@@ -539,7 +540,7 @@ impl<'a> Lifecycle<'a> {
             ControlEvent::Command(Command::Resume) if health == InstanceHealth::Resumable => {
                 return AfterExit::Resume;
             }
-            ControlEvent::Kill => return self.terminate(StopReason::Killed, StopHooks::Skip).await,
+            ControlEvent::Kill => return self.terminate(StopReason::Killed, hooks).await,
             // An escalated failure also leads to a stop. The stop reason remains the failure.
             ControlEvent::Command(Command::Terminate) | ControlEvent::Stop => {
                 return self.terminate(stop_reason, hooks).await;
@@ -657,15 +658,16 @@ impl<'a> Lifecycle<'a> {
             return;
         };
 
+        let header = self.core.cell.header();
+        let message_type = self.actor.message_type();
+        header.record_lost_message(message_type, Loss::FailedMessage);
+
         if let Some(attachment) = self.core.current.report_status(&status) {
             self.actor.on_message_end(attachment);
         }
 
-        let header = self.core.cell.header();
         let sink = &header.environment.dead_letters;
-        let message_type = self.actor.message_type();
         sink.record_consumed(&|| header.path(), message_type, variant, reason);
-        header.record_lost_message(message_type, Loss::FailedMessage);
     }
 
     /// Cancels the actor's watches, discards its remaining messages and marks it as terminated.

@@ -42,6 +42,17 @@ impl Deadlines {
     }
 }
 
+/// Drops the hooks that have not run if the runtime drops the shutdown task. They often hold the
+/// system, which would otherwise never be freed.
+struct DropHooksOnDrop(System);
+
+impl Drop for DropHooksOnDrop {
+    fn drop(&mut self) {
+        let hooks = std::mem::take(&mut self.0.environment().shutdown.lock().hooks);
+        drop(hooks);
+    }
+}
+
 impl System {
     /// Registers `hook` to run in the given shutdown `phase`, for at most `timeout`.
     ///
@@ -166,9 +177,9 @@ impl System {
         }
 
         // Spawn outside the lock: a runtime that is shutting down drops the task immediately.
-        let system = self.clone();
+        let guard = DropHooksOnDrop(self.clone());
         let task = async move {
-            let result = system.run_shutdown().await;
+            let result = guard.0.run_shutdown().await;
             sender.replace(Some(result));
         };
         environment.spawner.spawn(runtime, Box::pin(task));

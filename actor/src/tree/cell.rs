@@ -68,6 +68,9 @@ pub(crate) trait AnyCell: AnyActor + Monitored {
     /// Queues `signal` behind the messages that are currently queued.
     fn push_lifecycle_signal(&self, signal: Signal, superseded: SupersededFlag);
 
+    /// Queues the place of the `ChildRestarted` signal of `child`.
+    fn push_child_restarted(&self, child: ActorId);
+
     /// Records the messages in the closed mailbox as dead letters.
     fn drain_mailbox(&self);
 
@@ -450,6 +453,13 @@ impl<M: Send + 'static> AnyCell for ActorCell<M> {
         });
     }
 
+    fn push_child_restarted(&self, child: ActorId) {
+        self.push_signal(QueuedSignal {
+            payload: SignalPayload::ChildRestarted(child),
+            superseded: None,
+        });
+    }
+
     fn drain_mailbox(&self) {
         while let Some(envelope) = self.mailbox.drain_one() {
             self.dead_letter(envelope, RefusalReason::Stopped, DeadLetterReason::Stopped);
@@ -590,7 +600,17 @@ fn stop(cell: &Arc<dyn AnyCell>) {
 }
 
 fn kill(cell: &Arc<dyn AnyCell>) {
-    if !cell.header().has_flag(flag::KILL) {
+    let header = cell.header();
+    if !header.has_flag(flag::KILL) {
+        // The children that a kill reaches inherit this.
+        let has_parent_forfeited = header
+            .ancestors()
+            .take(1)
+            .any(|parent| parent.header().has_flag(flag::FORFEITED));
+        if has_parent_forfeited || !header.environment.losses.is_recording() {
+            header.set_flags(flag::FORFEITED);
+        }
+
         termination::start_grace_period(cell, StopStage::Killing, flag::KILL);
     }
     cell.close_mailbox();

@@ -42,8 +42,8 @@ pub(crate) mod flag {
     pub(crate) const HALT: u32 = 1 << 5;
     /// A grace period has expired: stop the instance at the next await point.
     pub(crate) const FORCE_HALT: u32 = 1 << 6;
-    /// Child signals or an escalated failure are pending.
-    pub(crate) const SIGNALS: u32 = 1 << 7;
+    /// A child's escalated failure is pending.
+    pub(crate) const ESCALATED: u32 = 1 << 7;
     /// The instance is stopping or has stopped, so no children may be spawned. Written under the
     /// `children` lock.
     pub(crate) const CLOSING: u32 = 1 << 8;
@@ -71,6 +71,8 @@ pub(crate) mod flag {
     pub(crate) const SENT_TO_ANCESTOR: u32 = 1 << 19;
     /// The supervisor will not restart the actor, and is going to stop it.
     pub(crate) const NO_RESTART: u32 = 1 << 20;
+    /// The actor was killed before the shutdown, which therefore does not report what it loses.
+    pub(crate) const FORFEITED: u32 = 1 << 21;
 
     /// Any request to passivate.
     pub(crate) const PASSIVATION: u32 = PASSIVATE | EVICT | MOVE;
@@ -297,7 +299,9 @@ impl CellHeader {
 
     /// Adds to the work that this actor has lost, if the system is shutting down.
     pub(crate) fn record_loss(&self, loss: Loss) {
-        self.environment.losses.record(&|| self.path(), loss);
+        if !self.has_flag(flag::FORFEITED) {
+            self.environment.losses.record(&|| self.path(), loss);
+        }
     }
 
     /// Records a lost message, unless its senders recover from such a loss.

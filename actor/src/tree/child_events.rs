@@ -257,7 +257,7 @@ fn escalate(parent: &dyn AnyCell, child: &CellHeader, failure: Failure) {
     let superseded = parent
         .header()
         .with_children(|children| children.escalate(failure));
-    parent.header().set_flags(flag::SIGNALS);
+    parent.header().set_flags(flag::ESCALATED);
     drop(superseded);
 
     let stop_flags = flag::STOP | flag::KILL | flag::HALT | flag::FINALIZING;
@@ -288,6 +288,10 @@ fn restart_group(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, scope: Scope, d
 }
 
 fn queue_child_restarted(parent: &dyn AnyCell, child: &CellHeader, failure: &Failure) {
+    if !parent.header().hooks.has_signal {
+        return;
+    }
+
     let signal = Signal::ChildRestarted {
         path: child.path(),
         failure: failure.clone(),
@@ -297,8 +301,9 @@ fn queue_child_restarted(parent: &dyn AnyCell, child: &CellHeader, failure: &Fai
     let superseded = parent
         .header()
         .with_children(|children| children.push_signal(child.id, signal));
-    parent.header().set_flags(flag::SIGNALS);
-    drop(superseded);
+    if matches!(superseded, Some(None)) {
+        parent.push_child_restarted(child.id);
+    }
 }
 
 /// Stops the children, each within its own grace period, and waits until they have terminated. If

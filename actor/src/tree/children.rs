@@ -1,6 +1,6 @@
 //! The children of one actor, with unique names and a defined start order.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -34,8 +34,8 @@ pub(crate) struct Children {
     /// A throwaway restart history, used in place of that of a child that has already terminated.
     scratch_history: RestartHistory,
     pub(crate) group_restart: Option<Box<GroupRestart>>,
-    /// The `ChildRestarted` signals not yet delivered to the `signal` hook, at most one per child.
-    pub(crate) signals: VecDeque<(ActorId, Signal)>,
+    /// The `ChildRestarted` signals whose places are queued in the mailbox, by child.
+    pub(crate) signals: BTreeMap<ActorId, Signal>,
     /// Suppresses the `ChildStopped` signals in the mailbox once their instance has stopped.
     pub(super) superseded: SupersededFlag,
     /// A child failure that was escalated, and that this actor must now fail with.
@@ -52,7 +52,7 @@ pub(crate) struct Children {
 /// failures contain user errors and cells contain user closures.
 #[must_use = "drop this after releasing the `children` lock"]
 pub(crate) struct DeferredDrop {
-    _signals: VecDeque<(ActorId, Signal)>,
+    _signals: BTreeMap<ActorId, Signal>,
     _escalated: Option<Failure>,
 }
 
@@ -66,7 +66,7 @@ impl Children {
             shared_history: RestartHistory::default(),
             scratch_history: RestartHistory::default(),
             group_restart: None,
-            signals: VecDeque::new(),
+            signals: BTreeMap::new(),
             superseded: SupersededFlag::default(),
             escalated: None,
             closed: false,
@@ -261,21 +261,19 @@ impl Children {
             return Some(signal);
         }
 
-        let pending = self.signals.iter_mut().find(|(id, _)| *id == child);
         if let Signal::ChildRestarted { failure, .. } = &mut signal
-            && let Some((_, pending)) = pending
-            && let Signal::ChildRestarted {
+            && let Some(Signal::ChildRestarted {
                 failure: last_failure,
                 count,
                 ..
-            } = pending
+            }) = self.signals.get_mut(&child)
         {
             *count += 1;
             std::mem::swap(last_failure, failure);
             return Some(signal);
         }
 
-        self.signals.push_back((child, signal));
+        self.signals.insert(child, signal);
         None
     }
 }
