@@ -12,7 +12,7 @@
 //! use greenroom::System;
 //! use greenroom::supervision::Strategy;
 //!
-//! // Restart each top-level actor up to 10 times per minute. Its next failure stops the system.
+//! // Restart each top-level actor up to 10 times per minute. Its next failure is a fatal error.
 //! let strategy = Strategy::one_for_one().intensity(10, Duration::from_secs(60));
 //! let system = System::builder("shop").supervision(strategy).build();
 //! ```

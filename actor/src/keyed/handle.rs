@@ -51,7 +51,7 @@ pub(super) type ValidateKeyFn<K> = dyn Fn(&K) -> Result<(), String> + Send + Syn
 ///
 /// An idle actor is [passivated](crate::Context::passivate). Its references stay valid: the next
 /// message activates a new instance, and no message is lost. An actor must therefore load its
-/// state in `started` and persist it before replying. Its timers and children stop with the
+/// state in `started` and persist it before replying. Its intervals and children stop with the
 /// instance. A passivated actor with no remaining references is removed entirely, along with its
 /// watches.
 ///
