@@ -45,6 +45,11 @@ impl<M> Batch<M> {
         self.ready
     }
 
+    /// Returns whether the buffer holds no message, ready or not.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+    }
+
     /// Inserts a message ahead of all others.
     pub(crate) fn push_front(&mut self, envelope: Envelope<M>) {
         self.ready += 1;

@@ -248,6 +248,12 @@ impl<M> Mailbox<M> {
         self.lock().admission.gate.admits(is_insider)
     }
 
+    /// Returns whether the mailbox is closed and empty.
+    pub(crate) fn is_drained(&self) -> bool {
+        let state = self.lock();
+        state.admission.gate == Gate::Closed && state.is_empty()
+    }
+
     /// Returns whether neither a message nor a signal is queued.
     pub(crate) fn is_empty(&self) -> bool {
         self.lock().is_empty()

@@ -1,8 +1,10 @@
 //! [`ActorRef`]: the location-transparent handle to an actor.
 
 use std::fmt;
+use std::future::poll_fn;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
+use std::task::Poll;
 
 use super::ask::Ask;
 use super::delivery_traits::{AnyActor, Deliver, Route, Watcher, WatcherId};
@@ -232,6 +234,14 @@ impl<M: Send + 'static> ActorRef<M> {
 
 /// Waits until `actor` has terminated and returns the reason.
 pub(crate) async fn terminated(actor: &dyn AnyActor) -> StopReason {
+    let polled = poll_fn(|cx| match actor.poll_terminated(cx) {
+        Some(poll) => poll.map(Some),
+        None => Poll::Ready(None),
+    });
+    if let Some(reason) = polled.await {
+        return reason;
+    }
+
     let (sender, receiver) = tokio::sync::oneshot::channel();
     let environment = actor.environment();
     let id = WatcherId::new(environment, environment.next_id());

@@ -58,6 +58,12 @@ pub(crate) trait AnyActor: Send + Sync {
 
     fn unwatch(&self, watcher: WatcherId);
 
+    /// Polls for the termination, which costs less than a watcher. Returns `None` if this is not a
+    /// local actor, or if another task is already waiting in this way.
+    fn poll_terminated(&self, _cx: &Context<'_>) -> Option<Poll<StopReason>> {
+        None
+    }
+
     /// Returns whether a watcher must hold a strong reference. This is true for a remote actor,
     /// which is tracked only while a reference to it exists.
     fn watch_needs_strong_ref(&self) -> bool {

@@ -62,6 +62,9 @@ pub(super) trait ErasedActor: Send {
     /// Stores the output of an async constructor.
     fn set_instance(&mut self, instance: Box<dyn Any + Send>);
 
+    /// Returns whether there is an instance, and dropping it runs any code.
+    fn has_destructor(&self) -> bool;
+
     /// Runs the instance's destructor, which may panic.
     fn drop_instance(&mut self);
 
@@ -78,6 +81,12 @@ pub(super) trait ErasedActor: Send {
 
     /// Waits for a message. Returns `false` if the mailbox is empty and closed.
     fn poll_has_work(&self, cx: &task::Context<'_>) -> Poll<bool>;
+
+    /// Returns whether the batch or the stash holds a message.
+    fn has_dequeued(&self) -> bool;
+
+    /// Returns whether the actor has ever used a timer, a task, a stream, a watch or the stash.
+    fn has_extras(&self) -> bool;
 
     /// Records the messages in the batch and the stash as dead letters.
     fn dead_letter_dequeued(&mut self);
@@ -143,6 +152,10 @@ impl<A: Actor> ErasedActor for TypedState<A> {
         self.instance = instance.downcast().ok().map(|instance| *instance);
     }
 
+    fn has_destructor(&self) -> bool {
+        std::mem::needs_drop::<A>() && self.instance.is_some()
+    }
+
     fn drop_instance(&mut self) {
         self.instance = None;
     }
@@ -165,6 +178,14 @@ impl<A: Actor> ErasedActor for TypedState<A> {
 
     fn poll_has_work(&self, cx: &task::Context<'_>) -> Poll<bool> {
         self.ctx.cell.mailbox.poll_has_work(cx)
+    }
+
+    fn has_dequeued(&self) -> bool {
+        !self.ctx.batch.is_empty() || self.ctx.stash_len() > 0
+    }
+
+    fn has_extras(&self) -> bool {
+        self.ctx.extras.is_some()
     }
 
     fn dead_letter_dequeued(&mut self) {

@@ -155,6 +155,11 @@ impl<A: Actor> ActorTask<A> {
                     LoopEvent::Yield
                 };
 
+                // Handled here, which saves each actor an allocation.
+                if matches!(event, LoopEvent::Drained) {
+                    return Exit::Stopped;
+                }
+
                 if let Err(exit) = self.lifecycle().handle_event(event).await {
                     return exit;
                 }

@@ -23,6 +23,7 @@ use crate::behavior::SelfStop;
 use crate::failure::{Failure, suppress_panic};
 use crate::lost_work::Loss;
 use crate::signal::StopReason;
+use crate::supervision::RestartType;
 use crate::tree::termination::{StopStage, cancel_grace_timer, start_grace_period};
 use crate::tree::{
     ActorState, CellHeader, awaits_ancestor, flag, halt_children, start_stopping_children,
@@ -107,6 +108,29 @@ impl Lifecycle<'_> {
         } else {
             StopReason::Stopped
         }
+    }
+
+    /// Terminates an actor that has stopped and has nothing to wait for or to cancel, which is the
+    /// common case for short-lived ones. Returns `false`, and does nothing, for any other.
+    pub(super) fn try_terminate_at_once(&mut self, exit: &Exit) -> bool {
+        let header = self.core.cell.header();
+        let reason = match exit {
+            Exit::Stopped => self.requested_stop_reason(),
+            Exit::Finished if header.restart != RestartType::Permanent => StopReason::Finished,
+            _ => return false,
+        };
+
+        let has_hooks = header.hooks.has_stopping || header.hooks.has_stopped;
+        // Even without children at the moment, since other threads can add some to the root.
+        let is_supervisor = header.with_children(|_| ()).is_some();
+        if has_hooks || is_supervisor || self.actor.has_extras() {
+            return false;
+        }
+
+        self.dead_letter_remaining();
+        self.drop_instance();
+        self.finalize(&reason);
+        true
     }
 
     /// Runs the instance's hooks, cancels its tasks and timers, stops its children, and drops it.
@@ -239,7 +263,8 @@ impl Lifecycle<'_> {
 
     /// Runs the instance's destructor, which may block, as on a stalled disk.
     fn drop_instance(&mut self) {
-        if !self.actor.has_instance() {
+        if !self.actor.has_destructor() {
+            self.actor.drop_instance();
             return;
         }
 

@@ -47,17 +47,12 @@ enum AfterExit {
     Terminate(StopReason),
 }
 
-/// Whether the actor instance that is about to run has started already or is new.
-enum InstanceOrigin {
-    /// The instance needs no start: it was resumed after a failure, or is [`FirstStart::Done`].
-    Running,
-    /// The factory was called.
-    Created {
-        /// Whether this reactivates the actor.
-        was_passivated: bool,
-        /// The future that yields the instance, if the factory is async.
-        construction: Option<Construction>,
-    },
+/// The result of calling the factory.
+struct Created {
+    /// Whether this reactivates the actor.
+    was_passivated: bool,
+    /// The future that yields the instance, if the factory is async.
+    construction: Option<Construction>,
 }
 
 /// The condition that a restarting actor waits for before it creates a new instance.
@@ -162,7 +157,10 @@ impl<A: Actor> ActorTask<A> {
                         break 'instance exit;
                     }
 
-                    if let Err(exit) = actor_task.start_instance(&mut factory).await {
+                    // There is an instance if it was resumed, or was spawned as a value.
+                    if actor_task.typed.instance.is_none()
+                        && let Err(exit) = actor_task.start_instance(&mut factory).await
+                    {
                         break 'instance exit;
                     }
 
@@ -175,27 +173,27 @@ impl<A: Actor> ActorTask<A> {
                     }
                 };
 
-                if actor_task.lifecycle().handle_exit(exit).await.is_break() {
+                if actor_task.lifecycle().try_terminate_at_once(&exit)
+                    || actor_task.lifecycle().handle_exit(exit).await.is_break()
+                {
                     return;
                 }
             }
         }
     }
 
-    /// Creates and starts an instance, unless there is one already.
+    /// Creates and starts an instance.
     fn start_instance(&mut self, factory: &mut impl Factory<A>) -> BoxFuture<'_, Result<(), Exit>> {
-        let origin = match &mut self.typed.instance {
-            Some(_) => Ok(InstanceOrigin::Running),
-            slot => self.core.create_instance(&mut || match factory.create() {
-                Instance::Ready(instance) => {
-                    *slot = Some(instance);
-                    None
-                }
-                Instance::Pending(construction) => Some(construction),
-            }),
-        };
+        let slot = &mut self.typed.instance;
+        let created = self.core.create_instance(&mut || match factory.create() {
+            Instance::Ready(instance) => {
+                *slot = Some(instance);
+                None
+            }
+            Instance::Pending(construction) => Some(construction),
+        });
 
-        self.lifecycle().start(origin)
+        self.lifecycle().start(created)
     }
 }
 
@@ -214,7 +212,7 @@ impl TaskCore {
     fn create_instance(
         &mut self,
         factory: &mut dyn FnMut() -> Option<Construction>,
-    ) -> Result<InstanceOrigin, Failure> {
+    ) -> Result<Created, Failure> {
         let header = self.cell.header();
         let was_passivated = header.stats.state() == ActorState::Passivated;
         if was_passivated {
@@ -226,7 +224,7 @@ impl TaskCore {
         self.current.recorder.set_name("started");
 
         let construction = catch_panic(factory)?;
-        Ok(InstanceOrigin::Created {
+        Ok(Created {
             was_passivated,
             construction,
         })
@@ -265,24 +263,17 @@ impl<'a> Lifecycle<'a> {
         Poll::Ready(if has_work { Ok(()) } else { Err(Exit::Stopped) })
     }
 
-    /// If the factory has just been called, waits for the instance and runs `started`.
-    fn start(mut self, origin: Result<InstanceOrigin, Failure>) -> BoxFuture<'a, Result<(), Exit>> {
-        Box::pin(async move {
-            match origin.map_err(Exit::StartFailed)? {
-                InstanceOrigin::Running => Ok(()),
-                InstanceOrigin::Created {
-                    was_passivated,
-                    construction,
-                } => self.run_started(was_passivated, construction).await,
-            }
-        })
+    /// Waits for the instance of the factory that has just been called, and runs `started`.
+    fn start(mut self, created: Result<Created, Failure>) -> BoxFuture<'a, Result<(), Exit>> {
+        Box::pin(async move { self.run_started(created.map_err(Exit::StartFailed)?).await })
     }
 
-    async fn run_started(
-        &mut self,
-        was_passivated: bool,
-        construction: Option<Construction>,
-    ) -> Result<(), Exit> {
+    async fn run_started(&mut self, created: Created) -> Result<(), Exit> {
+        let Created {
+            was_passivated,
+            construction,
+        } = created;
+
         // The watchdog times only a start that nobody waits for. The spawner, or the sender of the
         // message that activates the actor, sees for itself that the start hangs.
         if self.core.ready.is_none() && !was_passivated {
@@ -671,33 +662,43 @@ impl<'a> Lifecycle<'a> {
     }
 
     /// Cancels the actor's watches, discards its remaining messages and marks it as terminated.
-    fn finalize(&mut self, reason: &StopReason) {
+    pub(super) fn finalize(&mut self, reason: &StopReason) {
         self.actor.unwatch_all();
         self.core.sampler.end_slice(&self.core.cell.header().stats);
         self.dead_letter_remaining();
 
-        if self.core.cell.header().has_flag(flag::RECOVERING) {
-            self.core.cell.header().set_failure(None);
+        let header = self.core.cell.header();
+        header.set_flags(flag::ENDED);
+        if header.has_flag(flag::RECOVERING) {
+            header.set_failure(None);
         }
 
         let is_first = finalize(&*self.core.cell, reason);
         if !is_first {
             // If the actor was abandoned, it has now terminated after all.
-            let header = self.core.cell.header();
             let mut abandoned = header.environment.abandoned.lock();
             abandoned.retain(|(id, _)| *id != header.id);
         }
     }
 
     /// Closes the mailbox and records all dequeued, stashed and queued messages as dead letters.
-    fn dead_letter_remaining(&mut self) {
-        self.core.cell.close_mailbox();
+    pub(super) fn dead_letter_remaining(&mut self) {
+        let cell = &self.core.cell;
+        if cell.is_drained() && !self.actor.has_dequeued() {
+            return;
+        }
+
+        cell.close_mailbox();
         self.actor.dead_letter_dequeued();
-        self.core.cell.drain_mailbox();
+        cell.drain_mailbox();
     }
 
     /// Terminates the actor without running any hook, unless it has terminated already.
     fn abort(&mut self) {
+        if self.core.cell.header().has_flag(flag::ENDED) {
+            return;
+        }
+
         suppress_panic(|| self.actor.drop_instance());
         self.fail_current_message(&Exit::Killed);
         // Break a reference cycle: the timer driver holds the cell, which holds the driver.

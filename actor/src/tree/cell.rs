@@ -22,7 +22,7 @@ use crate::mailbox::{
 use crate::refs::{
     ActorRef, AnyActor, Branch, Deliver, Undelivered, WaitTarget, Watcher, WatcherId,
 };
-use crate::signal::{Signal, Terminated};
+use crate::signal::{Signal, StopReason, Terminated};
 use crate::time::TimerCallback;
 use crate::watchdog::{Monitored, Watchdog};
 
@@ -58,6 +58,9 @@ pub(crate) trait AnyCell: AnyActor + Monitored {
 
     /// Returns whether the mailbox rejects all messages, also those of insiders.
     fn is_closed(&self) -> bool;
+
+    /// Returns whether the mailbox is closed and empty.
+    fn is_drained(&self) -> bool;
 
     /// Returns whether neither a message nor a signal is queued.
     fn is_mailbox_empty(&self) -> bool;
@@ -309,6 +312,10 @@ impl<M: Send + 'static> AnyActor for ActorCell<M> {
         self.header.watch(watcher);
     }
 
+    fn poll_terminated(&self, cx: &Context<'_>) -> Option<Poll<StopReason>> {
+        self.header.poll_terminated(cx)
+    }
+
     fn unwatch(&self, watcher: WatcherId) {
         self.header.unwatch(watcher);
     }
@@ -438,6 +445,10 @@ impl<M: Send + 'static> AnyCell for ActorCell<M> {
         !self.mailbox.admits(&|| true)
     }
 
+    fn is_drained(&self) -> bool {
+        self.mailbox.is_drained()
+    }
+
     fn is_mailbox_empty(&self) -> bool {
         self.mailbox.is_empty()
     }
@@ -519,7 +530,7 @@ impl CellHeader {
         let reason = {
             let mut watchers = self.links().watchers.lock();
             match &mut *watchers {
-                Watchers::Alive(callbacks) => {
+                Watchers::Alive { callbacks, .. } => {
                     let callbacks = callbacks.get_or_insert_default();
                     let replaced = callbacks.insert(watcher.id, watcher.callback);
                     drop(watchers);
@@ -538,9 +549,29 @@ impl CellHeader {
         });
     }
 
+    fn poll_terminated(&self, cx: &Context<'_>) -> Option<Poll<StopReason>> {
+        // Wakers may run user code, so this one is cloned and dropped outside the lock.
+        let mut waker = Some(cx.waker().clone());
+        let mut watchers = self.links().watchers.lock();
+
+        match &mut *watchers {
+            Watchers::Terminated(reason) => Some(Poll::Ready(reason.clone())),
+            Watchers::Alive {
+                waiter: Some(waiter),
+                ..
+            } => waiter.will_wake(cx.waker()).then_some(Poll::Pending),
+            Watchers::Alive { waiter, .. } => {
+                *waiter = waker.take();
+                Some(Poll::Pending)
+            }
+        }
+    }
+
     fn unwatch(&self, watcher: WatcherId) {
         let removed = match &mut *self.links().watchers.lock() {
-            Watchers::Alive(slot) => {
+            Watchers::Alive {
+                callbacks: slot, ..
+            } => {
                 let removed = slot
                     .as_mut()
                     .and_then(|callbacks| callbacks.remove(&watcher));

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::task::Waker;
 use std::time::Duration;
 
 use once_cell::race::OnceBox;
@@ -73,6 +74,10 @@ pub(crate) mod flag {
     pub(crate) const NO_RESTART: u32 = 1 << 20;
     /// The actor was killed before the shutdown, which therefore does not report what it loses.
     pub(crate) const FORFEITED: u32 = 1 << 21;
+    /// The actor's task has cleaned up after itself, so dropping it has nothing left to do.
+    pub(crate) const ENDED: u32 = 1 << 22;
+    /// The actor waits for ancestors to handle its messages before it terminates.
+    pub(crate) const AWAITS_ANCESTOR: u32 = 1 << 23;
 
     /// Any request to passivate.
     pub(crate) const PASSIVATION: u32 = PASSIVATE | EVICT | MOVE;
@@ -200,14 +205,21 @@ impl ControlChannel {
 }
 
 pub(crate) enum Watchers {
-    /// The watchers of a live actor. Boxed and optional, because most actors are never watched.
-    Alive(Option<Box<WatcherCallbacks>>),
+    Alive {
+        /// Boxed and optional, because most actors are never watched.
+        callbacks: Option<Box<WatcherCallbacks>>,
+        /// The first task that has awaited the termination. It needs no callback.
+        waiter: Option<Waker>,
+    },
     Terminated(StopReason),
 }
 
 impl Default for Watchers {
     fn default() -> Self {
-        Self::Alive(None)
+        Self::Alive {
+            callbacks: None,
+            waiter: None,
+        }
     }
 }
 
@@ -341,14 +353,21 @@ impl CellHeader {
 
     /// Returns whether the actor has any watchers.
     pub(crate) fn is_watched(&self) -> bool {
-        self.used_links()
-            .is_some_and(|links| matches!(&*links.watchers.lock(), Watchers::Alive(Some(_))))
+        self.used_links().is_some_and(|links| {
+            matches!(
+                &*links.watchers.lock(),
+                Watchers::Alive {
+                    callbacks: Some(_),
+                    ..
+                }
+            )
+        })
     }
 
     /// Returns the reason why the actor terminated, or `None` if it is still alive.
     pub(crate) fn stop_reason(&self) -> Option<StopReason> {
         match &*self.used_links()?.watchers.lock() {
-            Watchers::Alive(_) => None,
+            Watchers::Alive { .. } => None,
             Watchers::Terminated(reason) => Some(reason.clone()),
         }
     }

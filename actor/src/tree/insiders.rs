@@ -77,11 +77,14 @@ fn handled(cell: &dyn AnyCell) -> u64 {
 /// so, the actor is woken soon to ask again.
 pub(crate) fn awaits_ancestor(cell: &Arc<dyn AnyCell>) -> bool {
     let header = cell.header();
-    let control = &header.links().control;
+    if !header.has_flag(flag::SENT_TO_ANCESTOR | flag::AWAITS_ANCESTOR) {
+        return false;
+    }
 
+    let control = &header.links().control;
     let mut awaited = std::mem::take(&mut control.lock().awaited_ancestors);
-    if header.has_flag(flag::SENT_TO_ANCESTOR) {
-        header.clear_flags(flag::SENT_TO_ANCESTOR);
+    let was_set = header.clear_flags(flag::SENT_TO_ANCESTOR | flag::AWAITS_ANCESTOR);
+    if was_set & flag::SENT_TO_ANCESTOR != 0 {
         awaited = header.ancestors().map(AwaitedAncestor::new).collect();
     }
 
@@ -91,6 +94,8 @@ pub(crate) fn awaits_ancestor(cell: &Arc<dyn AnyCell>) -> bool {
     }
 
     control.lock().awaited_ancestors = awaited;
+    header.set_flags(flag::AWAITS_ANCESTOR);
+
     let wakeup = Arc::new(Wakeup(Arc::downgrade(cell)));
     let driver = &header.environment.timer_driver;
     driver.schedule(instant_after(POLL_INTERVAL), wakeup);

@@ -27,7 +27,7 @@ const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 /// The timer of an actor that is stopping.
 #[derive(Clone, Copy)]
 pub(super) struct StopTimer {
-    id: TimerId,
+    pub(super) id: TimerId,
     /// The sequence number, which distinguishes the timer from those that it replaced.
     seq: u32,
     period: Period,
@@ -82,15 +82,6 @@ pub(crate) fn resume(cell: &Arc<dyn AnyCell>) {
         }),
         Period::Running { .. } => None,
     });
-}
-
-/// Cancels the timer of an actor that has terminated.
-pub(super) fn cancel(cell: &dyn AnyCell) {
-    let header = cell.header();
-    let timer = header.links().control.lock().stop_timer.take();
-    if let Some(timer) = timer {
-        header.environment.timer_driver.cancel(timer.id);
-    }
 }
 
 fn change(cell: &Arc<dyn AnyCell>, update: fn(Period) -> Option<Period>) {

@@ -12,7 +12,6 @@ use std::sync::{Arc, Weak};
 use super::cell::AnyCell;
 use super::cell_header::{CellHeader, ControlChannel, Watchers, flag};
 use super::command::{ChildEvent, ChildEventKind};
-use super::stop_timer;
 use crate::failure::suppress_panic;
 use crate::signal::{StopReason, Terminated};
 use crate::sync::MutexGuard;
@@ -85,6 +84,19 @@ pub(crate) fn cancel_grace_timer(cell: &dyn AnyCell) {
     let header = cell.header();
     let timer = header.links().control.lock().take_grace_timer();
     if let Some(id) = timer {
+        header.environment.timer_driver.cancel(id);
+    }
+}
+
+fn cancel_all_timers(header: &CellHeader) {
+    let mut control = header.links().control.lock();
+    let timers = [
+        control.take_grace_timer(),
+        control.stop_timer.take().map(|timer| timer.id),
+    ];
+    drop(control);
+
+    for id in timers.into_iter().flatten() {
         header.environment.timer_driver.cancel(id);
     }
 }
@@ -177,8 +189,10 @@ pub(crate) fn finalize(cell: &dyn AnyCell, reason: &StopReason) -> bool {
         }
     }
 
-    cell.close_mailbox();
-    cell.drain_mailbox();
+    if !cell.is_drained() {
+        cell.close_mailbox();
+        cell.drain_mailbox();
+    }
 
     if abandoned {
         cell.record_abandoned_messages();
@@ -189,22 +203,14 @@ pub(crate) fn finalize(cell: &dyn AnyCell, reason: &StopReason) -> bool {
     // Publish the termination only after detaching, so that a watcher can reuse the name at once.
     let terminated = Watchers::Terminated(reason.clone());
     let watchers = std::mem::replace(&mut *header.links().watchers.lock(), terminated);
-    cancel_grace_timer(cell);
-    stop_timer::cancel(cell);
+    cancel_all_timers(header);
 
     // Drain the signals that were queued before the termination became visible.
-    cell.drain_mailbox();
-
-    if let Watchers::Alive(Some(watchers)) = watchers {
-        let path = header.path();
-        for callback in watchers.into_values() {
-            let path = path.clone();
-            let reason = reason.clone();
-            let id = header.id;
-            // If the watcher has terminated too, the callback drops its message, which may panic.
-            suppress_panic(|| callback(Terminated { id, path, reason }));
-        }
+    if !cell.is_drained() {
+        cell.drain_mailbox();
     }
+
+    notify_watchers(header, watchers, reason);
 
     let wait_targets = std::mem::take(&mut *header.links().wait_targets.lock());
     drop(wait_targets);
@@ -218,6 +224,27 @@ pub(crate) fn finalize(cell: &dyn AnyCell, reason: &StopReason) -> bool {
     }
 
     true
+}
+
+fn notify_watchers(header: &CellHeader, watchers: Watchers, reason: &StopReason) {
+    let Watchers::Alive { callbacks, waiter } = watchers else {
+        return;
+    };
+
+    if let Some(callbacks) = callbacks {
+        let path = header.path();
+        for callback in callbacks.into_values() {
+            let path = path.clone();
+            let reason = reason.clone();
+            let id = header.id;
+            // If the watcher has terminated too, the callback drops its message, which may panic.
+            suppress_panic(|| callback(Terminated { id, path, reason }));
+        }
+    }
+
+    if let Some(waiter) = waiter {
+        suppress_panic(|| waiter.wake());
+    }
 }
 
 /// Stops `cell` if it is the root of a system that has neither a handle nor an actor. Nothing can
@@ -244,10 +271,12 @@ fn add_to_totals(header: &CellHeader) {
     let restarts = stats.restarts.load(Ordering::Relaxed);
 
     totals.handled.fetch_add(handled, Ordering::Release);
-    totals.failed.fetch_add(failed.into(), Ordering::Release);
-    totals
-        .restarts
-        .fetch_add(restarts.into(), Ordering::Release);
+    if failed > 0 || restarts > 0 {
+        totals.failed.fetch_add(failed.into(), Ordering::Release);
+        totals
+            .restarts
+            .fetch_add(restarts.into(), Ordering::Release);
+    }
 }
 
 /// Sends an event to the parent's control channel and wakes the parent.
