@@ -4,7 +4,7 @@
 //!    *Round robin* sends all slow jobs to the same worker, and *least loaded* spreads them. *By
 //!    key* sends all jobs of a customer to one worker, which preserves their order.
 //! 2. Resizing under load: new workers receive jobs immediately, and removed workers finish their
-//!    queued jobs before they stop.
+//!    queued jobs before they stop. A pool that routes by key cannot be resized.
 //! 3. Worker failures: only the current job is lost. Its caller gets an error, the other workers
 //!    continue, and the failed worker is restarted, so the pool keeps its size.
 //!

@@ -5,8 +5,8 @@
 //! - The connection is opened in a background task (`pipe_to_self`), so the gateway stays
 //!   responsive. A *timer* aborts an attempt that hangs and starts a new one.
 //! - A periodic timer sends *heartbeats* while connected. After a disconnect, the gateway
-//!   reconnects in the same way. Timers and tasks belong to the actor and are canceled when it
-//!   stops.
+//!   reconnects in the same way. Timers and tasks belong to the actor: a graceful stop waits for
+//!   the task's result, and cancels the heartbeats.
 //!
 //! ```sh
 //! cargo run -p greenroom-examples --example stash_and_timers

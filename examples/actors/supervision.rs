@@ -5,8 +5,9 @@
 //! 2. A pipeline whose stages depend on the earlier ones is supervised *rest for one*. When the
 //!    decoder fails, the decoder and the writer restart, and the connection keeps its state.
 //! 3. A child that exceeds the restart intensity is not restarted again, and the failure
-//!    *escalates*: the parent fails and restarts with new children. A failure that escalates to the
-//!    root stops the system, which reports the reason.
+//!    *escalates*: the parent fails and restarts with new children. A top-level actor restarts
+//!    without limit by default. This one is *essential* and has a limit, so its second failure is a
+//!    fatal error, which shuts the system down.
 //!
 //! ```sh
 //! cargo run -p greenroom-examples --example supervision
@@ -46,8 +47,8 @@
 //!   /user/tenant/decoder starts
 //!   /user/tenant/decoder starts
 //!   decoder terminated: failed: decoder crashed
-//!   system terminated: failed: decoder crashed
-//!   shutdown returns an error: the system stopped after a fatal error: decoder crashed
+//!   system terminated: failed: /user/tenant: decoder crashed
+//!   shutdown: the system stopped after a fatal error: /user/tenant: decoder crashed
 //! ```
 //!
 //! A copy needs `greenroom`, and `tokio` with `macros` and `rt-multi-thread`.
@@ -173,15 +174,15 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 async fn flaky_worker() -> Result<(), Box<dyn Error>> {
     println!("1. a flaky worker, restarted with backoff");
+    let system = System::new("flaky");
 
     let delays = Duration::from_millis(20)..=Duration::from_secs(1);
-    let strategy = Strategy::one_for_one()
-        .intensity(5, Duration::from_secs(10))
-        .backoff(Backoff::exponential(delays).jitter(Jitter::None));
-    let system = System::builder("flaky").supervision(strategy).build();
-
+    let backoff = Backoff::exponential(delays).jitter(Jitter::None);
     let (starts, mut started) = mpsc::unbounded_channel();
-    let fetcher = system.spawn("fetcher", Worker::factory(&starts)).await?;
+    let fetcher = system
+        .spawn("fetcher", Worker::factory(&starts))
+        .backoff(backoff)
+        .await?;
     assert_eq!(fetcher.ask(WorkerMsg::Work).await?, 1);
 
     let start = Instant::now();
@@ -245,17 +246,17 @@ async fn rest_for_one() -> Result<(), Box<dyn Error>> {
 
 async fn escalation() -> Result<(), Box<dyn Error>> {
     println!("3. escalation");
+    let system = System::new("escalation");
 
-    // The root allows one restart of the tenant, and the tenant allows two restarts of a child.
+    // The tenant may restart once, and allows two restarts of a child.
     let window = Duration::from_secs(10);
-    let root_strategy = Strategy::one_for_one().intensity(1, window);
-    let system = System::builder("escalation")
-        .supervision(root_strategy)
-        .build();
-
     let (starts, mut started) = mpsc::unbounded_channel();
     let factory = Supervisor::factory(Strategy::one_for_one().intensity(2, window), &starts);
-    let tenant = system.spawn("tenant", factory).await?;
+    let tenant = system
+        .spawn("tenant", factory)
+        .intensity(1, window)
+        .essential()
+        .await?;
     let paths = [
         "/user/tenant",
         "/user/tenant/connection",
@@ -290,7 +291,7 @@ async fn escalation() -> Result<(), Box<dyn Error>> {
         .shutdown()
         .await
         .expect_err("the system has already failed");
-    println!("  shutdown returns an error: {error}");
+    println!("  shutdown: {error}");
 
     Ok(())
 }

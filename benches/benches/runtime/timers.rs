@@ -10,7 +10,7 @@ use greenroom_benches::{BenchRuntime, BoxError, Count, clock};
 
 use crate::split_range;
 
-/// Timers per round, close to the limit for one actor.
+/// Timers per round.
 const TIMERS: u64 = 1_000;
 
 /// Delay of the timers that are canceled before they fire.

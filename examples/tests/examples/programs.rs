@@ -19,7 +19,7 @@ const RUNS: &[(&str, &str)] = &[
     ("counter", "the count is 10006"),
     (
         "supervision",
-        "shutdown returns an error: the system stopped after a fatal error: decoder crashed",
+        "shutdown: the system stopped after a fatal error: /user/tenant: decoder crashed",
     ),
     (
         "backpressure",
