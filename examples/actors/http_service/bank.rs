@@ -89,10 +89,15 @@ impl Actor for TransferRelay {
         Ok(())
     }
 
-    async fn handle(&mut self, _tick: Tick, _ctx: &mut Context<Self>) -> ActorResult {
+    async fn handle(&mut self, _tick: Tick, ctx: &mut Context<Self>) -> ActorResult {
         // After a store error, the next tick tries again.
         let pending = self.store.pending(1_000).await.unwrap_or_default();
         for transfer in pending {
+            // A backlog could outlast the stop grace period. The next process delivers the rest.
+            if ctx.myself().is_stopped() {
+                break;
+            }
+
             // A transfer that fails stays pending and is retried on the next tick.
             let _ = self.accounts.deliver(&transfer).await;
         }
