@@ -3,4 +3,5 @@
 mod cluster_dashboard;
 mod http_service;
 mod programs;
+mod websocket_chat;
 mod wordcount;

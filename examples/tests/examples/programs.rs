@@ -27,6 +27,7 @@ const RUNS: &[(&str, &str)] = &[
     ),
     ("pool", "27 jobs done, 3 failed; the pool has 3 workers"),
     ("stash_and_timers", "request 7 through connection 3"),
+    ("websocket_chat", "received: sent during the outage"),
     ("wordcount", "check: the result matches a sequential count"),
     (
         "wordcount --fail-every 3",
@@ -163,6 +164,7 @@ async fn short_examples_pass() {
         "stash_and_timers",
         "supervision",
         "test_kit",
+        "websocket_chat",
     ] {
         assert_passes(name).await;
     }
