@@ -26,7 +26,7 @@ use crate::dead_letters::DeadLetterReason;
 use crate::failure::Failure;
 use crate::id::ActorPath;
 use crate::lost_work::Loss;
-use crate::mailbox::{Attachment, Envelope, StartDecision};
+use crate::mailbox::{Attachment, Envelope, RefusalReason, StartDecision};
 use crate::refs::{AnyActor, Deliver, Permit, Undelivered, current_actor};
 use crate::tree::message_spans::task_span;
 use crate::tree::{AnyCell, CellHeader};
@@ -189,7 +189,7 @@ impl<A: Actor> Context<A> {
         future: impl Future<Output = T> + Send + 'static,
         map: impl FnOnce(Result<T, Failure>) -> A::Msg + Send + 'static,
     ) -> Result<AbortHandle, TooManyTasks> {
-        let task = self.pipe(future, map);
+        let task = self.pipe(future, map, AtStop::Await);
         self.start_task(task, AtStop::Await)
     }
 
@@ -214,7 +214,7 @@ impl<A: Actor> Context<A> {
         future: impl Future<Output = T> + Send + 'static,
         map: impl FnOnce(Result<T, Failure>) -> A::Msg + Send + 'static,
     ) -> Result<AbortHandle, TooManyTasks> {
-        let task = self.pipe(future, map);
+        let task = self.pipe(future, map, AtStop::Cancel);
         self.start_task(task, AtStop::Cancel)
     }
 
@@ -223,6 +223,7 @@ impl<A: Actor> Context<A> {
         &self,
         future: impl Future<Output = T> + Send + 'static,
         map: impl FnOnce(Result<T, Failure>) -> A::Msg + Send + 'static,
+        at_stop: AtStop,
     ) -> BoxFuture<'static, ()> {
         let myself = self.myself();
         let instance = self.instance;
@@ -233,7 +234,7 @@ impl<A: Actor> Context<A> {
                 .map_err(Failure::from_panic);
 
             match crate::failure::catch_panic(|| map(result)) {
-                Ok(message) => deliver_result(&**myself.inner(), message, instance).await,
+                Ok(message) => deliver_result(&**myself.inner(), message, instance, at_stop).await,
                 Err(failure) => {
                     let text = "`pipe_to_self` map function panicked";
                     log_failure(&myself.path(), &failure, text);
@@ -262,7 +263,12 @@ impl<A: Actor> Context<A> {
 
 /// Waits for mailbox capacity, then queues a task result that only instance number `instance` may
 /// handle. Records a dead letter if the actor stops first.
-async fn deliver_result<M: Send + 'static>(port: &dyn Deliver<M>, message: M, instance: u32) {
+async fn deliver_result<M: Send + 'static>(
+    port: &dyn Deliver<M>,
+    message: M,
+    instance: u32,
+    at_stop: AtStop,
+) {
     let mut permit = Permit::new(port);
     let mut pending = PendingResult {
         port,
@@ -280,11 +286,19 @@ async fn deliver_result<M: Send + 'static>(port: &dyn Deliver<M>, message: M, in
         attachment: Some(Arc::new(InstanceTag(instance)) as _),
     };
 
-    // There is no sender to return the message to, so it becomes a dead letter.
-    if let Err(Undelivered::Refused(refused)) = permit.push(envelope) {
-        let reason = refused.reason.dead_letter_reason();
-        record_dead_letter(port, reason, refused.envelope.message);
+    let Err(Undelivered::Refused(refused)) = permit.push(envelope) else {
+        return;
+    };
+
+    // The actor is terminating, and counts its lost results by the tasks that it then aborts.
+    if at_stop == AtStop::Await && refused.reason == RefusalReason::Stopped {
+        pending.message = Some(refused.envelope.message);
+        return std::future::pending().await;
     }
+
+    // There is no sender to return the message to, so it becomes a dead letter.
+    let reason = refused.reason.dead_letter_reason();
+    record_dead_letter(port, reason, refused.envelope.message);
 }
 
 fn record_dead_letter<M: Send + 'static>(
