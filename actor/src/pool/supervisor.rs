@@ -148,6 +148,15 @@ impl<A: Actor> PoolSupervisor<A> {
         }
     }
 
+    /// Returns whether `worker` may still handle messages of its keys, even if it is stopping.
+    fn holds_keys(&self, worker: &Worker<A::Msg>, ctx: &Context<Self>) -> bool {
+        let name = format!("{NAME_PREFIX}{}", worker.id);
+        let header = &ctx.cell.header;
+        let is_child = header.with_children(|children| children.contains(&name, worker.actor.id()));
+
+        self.shared.routing.is_by_key() && is_child == Some(true)
+    }
+
     fn update_workers<T>(&self, update: impl FnOnce(&mut Vec<Worker<A::Msg>>) -> T) -> T {
         // The supervisor is the only writer, so it holds the lock only for the swap. The old list
         // is dropped outside the lock, because the last reference to a worker drops user closures.
@@ -177,7 +186,7 @@ impl<A: Actor> Actor for PoolSupervisor<A> {
         // After a restart, the workers are still there with their mailboxes.
         restart_halted_children(&*ctx.cell);
         let kept = self.update_workers(|workers| {
-            workers.retain(|worker| !worker.actor.is_stopped());
+            workers.retain(|worker| !worker.actor.is_stopped() || self.holds_keys(worker, ctx));
             workers.len()
         });
 
