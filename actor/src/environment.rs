@@ -103,7 +103,9 @@ impl RuntimeChoice {
     fn handle(&self) -> Option<Handle> {
         match self {
             Self::Given(handle) => Some(handle.clone()),
-            Self::Current { created_in } => Handle::try_current().ok().or(created_in.clone()),
+            Self::Current { created_in } => {
+                Handle::try_current().ok().or_else(|| created_in.clone())
+            }
         }
     }
 }
@@ -227,7 +229,7 @@ impl Environment {
     }
 
     /// Records a fatal error, unless there is one already, and starts the shutdown.
-    pub(crate) fn fail(&self, failure: Failure) {
+    pub(crate) fn fail(&self, failure: &Failure) {
         {
             // The lock makes the check and the update one step.
             let _shutdown = self.shutdown.lock();

@@ -161,9 +161,9 @@ impl ShutdownHook {
 #[derive(Default)]
 pub(crate) struct ShutdownState {
     pub(crate) hooks: Vec<ShutdownHook>,
-    /// The last phase that has started.
-    phase: Option<ShutdownPhase>,
-    /// The names of the hooks that were registered after their phase had started.
+    /// Whether the last phase has started, so that no further hook can run.
+    is_closing: bool,
+    /// The names of the hooks that were registered after that.
     pub(crate) skipped_hooks: Vec<String>,
     pub(crate) result: Option<ShutdownResult>,
 }
@@ -172,9 +172,9 @@ pub(crate) struct ShutdownState {
 pub(crate) type ShutdownResult = watch_channel::Receiver<Option<Result<(), ShutdownError>>>;
 
 impl ShutdownState {
-    /// Adds `hook`, or returns it if its phase has started already.
+    /// Adds `hook`, or returns it if it comes too late to run.
     pub(crate) fn register(&mut self, hook: ShutdownHook) -> Option<ShutdownHook> {
-        if self.phase >= Some(hook.phase) {
+        if self.is_closing {
             self.skipped_hooks.push(hook.name.clone());
             return Some(hook);
         }
@@ -183,11 +183,11 @@ impl ShutdownState {
         None
     }
 
-    /// Removes and returns the hooks of `phase`.
+    /// Removes and returns the hooks of `phase`, and those that came too late for an earlier one.
     pub(crate) fn start_phase(&mut self, phase: ShutdownPhase) -> Vec<ShutdownHook> {
-        self.phase = Some(phase);
+        self.is_closing = phase == ShutdownPhase::Close;
         self.hooks
-            .extract_if(.., |hook| hook.phase == phase)
+            .extract_if(.., |hook| hook.phase <= phase)
             .collect()
     }
 }

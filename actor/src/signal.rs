@@ -17,7 +17,8 @@ pub enum StopReason {
     /// The actor stopped itself, with [`stop`](crate::Context::stop) or
     /// [`drain`](crate::Context::drain).
     Finished,
-    /// The actor was killed, or a handler outlasted its stop grace period. The handler was canceled.
+    /// The actor was killed, or a handler outlasted its stop grace period. The handler was
+    /// canceled.
     Killed,
     /// The actor failed and was not restarted, or did not finish its work within its stop grace
     /// period. Its queued messages became dead letters.

@@ -7,8 +7,8 @@ use super::actor::Actor;
 use super::context::Context;
 use crate::mailbox::{QueuedSignal, SignalPayload, SupersededFlag};
 
-/// The keys that an instance has passed to [`Context::after_queued`]. The message of a key is queued
-/// for as long as its signal shares the flag.
+/// The keys that an instance has passed to [`Context::after_queued`]. The message of a key is
+/// queued for as long as its signal shares the flag.
 #[derive(Default)]
 pub(crate) struct AfterQueued(Vec<(&'static str, SupersededFlag)>);
 

@@ -76,6 +76,9 @@ impl<A: Actor> Context<A> {
     /// The stream belongs to this instance. It is dropped when the instance stops or is asked to,
     /// or through the returned handle.
     ///
+    /// For a socket, read in one actor and write in another, as `docs/actors/connections.md` in the
+    /// repository shows.
+    ///
     /// # Errors
     ///
     /// Returns [`TooManyTasks`] if the instance has reached its

@@ -162,8 +162,8 @@ impl<A: Actor> Context<A> {
     /// current caller, wrap it in [`Deadline::scope`](greenroom_resilience::Deadline::scope).
     ///
     /// A graceful stop waits for the task and handles its result. A restart, a kill and
-    /// [`stop`](Self::stop) cancel it, and an instance never receives the results of an earlier one.
-    /// For a future that may never complete, use [`pipe_until_stop`](Self::pipe_until_stop).
+    /// [`stop`](Self::stop) cancel it, and an instance never receives the results of an earlier
+    /// one. For a future that may never complete, use [`pipe_until_stop`](Self::pipe_until_stop).
     ///
     /// # Errors
     ///

@@ -240,8 +240,8 @@ impl<A: Actor> Context<A> {
     /// Sends `message` to this actor after `delay`, unless the timer is canceled or replaced first.
     ///
     /// Setting a timer replaces any timer with the same `key`. A tick follows the messages that
-    /// were queued when it became due, and uses no mailbox capacity. It is never delivered after its
-    /// timer has been canceled.
+    /// were queued when it became due, and uses no mailbox capacity. It is never delivered after
+    /// its timer has been canceled.
     ///
     /// Timers belong to the instance, so a restart cancels them, and a stop does not wait for them.
     /// A pending timer keeps a [keyed actor](crate::KeyedActors) active. If that is passivated
@@ -373,8 +373,8 @@ impl<A: Actor> Context<A> {
         }
     }
 
-    /// Starts a round of timer delivery: `next_tick` then returns the message of each timer that was
-    /// due by `due_by`.
+    /// Starts a round of timer delivery: `next_tick` then returns the message of each timer that
+    /// was due by `due_by`.
     pub(crate) fn fire_timers(&mut self, due_by: Instant) {
         if let Some(extras) = &mut self.extras {
             let driver = &self.cell.header.environment.timer_driver;

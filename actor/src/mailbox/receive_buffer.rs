@@ -45,9 +45,9 @@ impl<M> Batch<M> {
         self.ready
     }
 
-    /// Returns whether the buffer holds no message, ready or not.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.messages.is_empty()
+    /// Returns whether the buffer holds any message, ready or not.
+    pub(crate) fn holds_messages(&self) -> bool {
+        !self.messages.is_empty()
     }
 
     /// Inserts a message ahead of all others.

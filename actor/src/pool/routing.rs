@@ -51,8 +51,8 @@ impl<M> Routing<M> {
     /// Routes messages with the same key to the same worker. `key_fn` returns the key of a message.
     ///
     /// The messages of one key are handled in order. The pool therefore cannot be resized, which
-    /// would move keys that still have messages queued. For a number of actors that follows the load,
-    /// use [`KeyedActors`](crate::KeyedActors).
+    /// would move keys that still have messages queued. For a number of actors that follows the
+    /// load, use [`KeyedActors`](crate::KeyedActors).
     ///
     /// This uses rendezvous hashing (Thaler and Ravishankar, 1998): once a worker has terminated,
     /// only its keys move.

@@ -149,9 +149,9 @@ impl<M: Send + 'static> ActorRef<M> {
     /// Returns immediately.
     ///
     /// The actor handles its queued messages and the results of its
-    /// [tasks](crate::Context::pipe_to_self). It can still send to itself, as can those tasks and its
-    /// children. If it fails while it has work left, its supervisor restarts it as usual. It then runs
-    /// [`stopping`](crate::Actor::stopping), stops its children, and runs
+    /// [tasks](crate::Context::pipe_to_self). It can still send to itself, as can those tasks and
+    /// its children. If it fails while it has work left, its supervisor restarts it as usual. It
+    /// then runs [`stopping`](crate::Actor::stopping), stops its children, and runs
     /// [`stopped`](crate::Actor::stopped).
     ///
     /// If the work outlasts the [grace period](crate::Spawn::stop_grace) (default: 5 s), the rest

@@ -181,7 +181,7 @@ impl<A: Actor> ErasedActor for TypedState<A> {
     }
 
     fn has_dequeued(&self) -> bool {
-        !self.ctx.batch.is_empty() || self.ctx.stash_len() > 0
+        self.ctx.batch.holds_messages() || self.ctx.stash_len() > 0
     }
 
     fn has_extras(&self) -> bool {

@@ -74,7 +74,8 @@ pub(super) enum LoopEvent {
     InjectFault,
     /// Passivation was requested and the instance is idle.
     Passivate,
-    /// A stopping actor has finished its own work, and must now run `stopping` and stop its children.
+    /// A stopping actor has finished its own work, and must now run `stopping` and stop its
+    /// children.
     StopChildren,
     /// A stopping actor has finished all its work, and has closed its mailbox.
     Drained,

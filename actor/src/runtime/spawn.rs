@@ -227,8 +227,8 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
         self
     }
 
-    /// Sets how long the actor has to finish its work when it is asked to stop. Default: the system's
-    /// [`stop_grace`](crate::SystemBuilder::stop_grace), which is 5 s unless configured.
+    /// Sets how long the actor has to finish its work when it is asked to stop. Default: the
+    /// system's [`stop_grace`](crate::SystemBuilder::stop_grace), which is 5 s unless configured.
     pub fn stop_grace(mut self, grace: Duration) -> Self {
         self.options.settings().stop_grace = Some(grace);
         self
@@ -283,7 +283,8 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
     ///
     /// Returns a [`SpawnError`] if the name or the mailbox configuration cannot be used, the parent
     /// is shutting down, or a dedicated thread cannot be created. This can be called on any thread,
-    /// if the system was created inside a tokio runtime or [with one](crate::SystemBuilder::runtime).
+    /// if the system was created inside a tokio runtime or [with
+    /// one](crate::SystemBuilder::runtime).
     ///
     /// # Examples
     ///

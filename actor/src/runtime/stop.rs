@@ -48,8 +48,8 @@ impl StopHook {
 }
 
 impl Lifecycle<'_> {
-    /// Waits for the next step of a graceful stop, after the mailbox was found empty. Returns `None`
-    /// if there is something to handle first.
+    /// Waits for the next step of a graceful stop, after the mailbox was found empty. Returns
+    /// `None` if there is something to handle first.
     pub(super) fn poll_stop(&mut self, cx: &mut Context<'_>) -> Poll<Option<LoopEvent>> {
         let cell = &self.core.cell;
         let header = cell.header();
@@ -185,7 +185,7 @@ impl Lifecycle<'_> {
         }
 
         if header.has_flag(flag::KILL) {
-            self.record_skipped(hook);
+            self.record_incomplete(hook);
             return hooks;
         }
 
@@ -197,7 +197,7 @@ impl Lifecycle<'_> {
         match result {
             Ok(()) => StopHooks::Run,
             Err(_) => {
-                self.record_skipped(StopHook::Stopped);
+                self.record_incomplete(StopHook::Stopped);
                 StopHooks::Skip
             }
         }
@@ -218,15 +218,16 @@ impl Lifecycle<'_> {
         }
 
         if !header.has_flag(flag::STOPPING_CHILDREN) {
-            self.record_skipped(StopHook::Stopping);
+            self.record_incomplete(StopHook::Stopping);
         }
-        self.record_skipped(StopHook::Stopped);
+        self.record_incomplete(StopHook::Stopped);
     }
 
-    fn record_skipped(&self, hook: StopHook) {
+    fn record_incomplete(&self, hook: StopHook) {
         let header = self.core.cell.header();
         if hook.is_overridden(header) {
-            header.record_loss(Loss::FailedHook(hook.name()));
+            let loss = Loss::FailedHook(hook.name());
+            header.record_loss_unless_tolerated(self.actor.message_type(), loss);
         }
     }
 
@@ -249,11 +250,10 @@ impl Lifecycle<'_> {
             }
         };
 
-        let header = self.core.cell.header();
-        header.record_loss(Loss::FailedHook(hook.name()));
+        self.record_incomplete(hook);
         if let Some(failure) = failure {
             tracing::error!(
-                actor = %header.path(), failure = format_args!("{failure:#}"),
+                actor = %self.core.cell.path(), failure = format_args!("{failure:#}"),
                 "actor's `{}` hook failed", hook.name()
             );
         }

@@ -558,8 +558,9 @@ impl<'a> Lifecycle<'a> {
         self.wait_for_restart(wait, stop_reason).await
     }
 
-    /// Waits until the next instance may be created. If the actor is stopped in the meantime and has
-    /// no work for that instance, it terminates with `stop_reason`, which is why the last one exited.
+    /// Waits until the next instance may be created. If the actor is stopped in the meantime and
+    /// has no work for that instance, it terminates with `stop_reason`, which is why the last one
+    /// exited.
     async fn wait_for_restart(
         &mut self,
         mut wait: RestartWait,
@@ -651,7 +652,7 @@ impl<'a> Lifecycle<'a> {
 
         let header = self.core.cell.header();
         let message_type = self.actor.message_type();
-        header.record_lost_message(message_type, Loss::FailedMessage);
+        header.record_loss_unless_tolerated(message_type, Loss::FailedMessage);
 
         if let Some(attachment) = self.core.current.report_status(&status) {
             self.actor.on_message_end(attachment);

@@ -65,8 +65,8 @@ impl SystemBuilder {
     /// Sets the tokio runtime that runs the actors, whichever thread spawns them. It must have its
     /// timers enabled.
     ///
-    /// Default: the runtime in which the first actor is spawned. Outside of any, the runtime in which
-    /// the system was created.
+    /// Default: the runtime in which the first actor is spawned. Outside of any, the runtime in
+    /// which the system was created.
     ///
     /// ```
     /// # use greenroom::prelude::*;
@@ -137,9 +137,9 @@ impl SystemBuilder {
         self
     }
 
-    /// Sets how long an actor has to finish its work when it is asked to stop. It then completes its
-    /// current handler and drops the rest. The hooks `stopping` and `stopped` each get the same time
-    /// again, and a handler that runs for a whole period is interrupted.
+    /// Sets how long an actor has to finish its work when it is asked to stop. It then completes
+    /// its current handler and drops the rest. The hooks `stopping` and `stopped` each get the same
+    /// time again, and a handler that runs for a whole period is interrupted.
     ///
     /// [`Spawn::stop_grace`](crate::Spawn::stop_grace) overrides this for one actor. Default: 5 s,
     /// which is enough for any healthy handler to finish.
@@ -171,8 +171,8 @@ impl SystemBuilder {
         self
     }
 
-    /// Sets the supervision strategy for top-level actors. A failure that escalates at this level is
-    /// a [fatal error](System::fail).
+    /// Sets the supervision strategy for top-level actors. A failure that escalates at this level
+    /// is a [fatal error](System::fail).
     ///
     /// Default: a failed actor is restarted alone and for as long as it takes, so that an outage of
     /// one dependency stops nothing else. The backoff grows from 20 ms to 5 s, and is reset once an

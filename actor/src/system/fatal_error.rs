@@ -7,8 +7,8 @@ use crate::failure::Failure;
 
 impl System {
     /// Reports a fatal error, such as a full disk. Only the first one is kept and logged. The
-    /// end of an [essential](crate::Spawn::essential) actor and a failure that escalates to the root
-    /// are fatal errors too.
+    /// end of an [essential](crate::Spawn::essential) actor and a failure that escalates to the
+    /// root are fatal errors too.
     ///
     /// The node gives up its shards and its leadership, and leaves its cluster. Unless
     /// [disabled](crate::SystemBuilder::shutdown_on_fatal_error), the system then shuts down, and
@@ -24,7 +24,7 @@ impl System {
     /// # }
     /// ```
     pub fn fail(&self, failure: impl Into<Failure>) {
-        self.environment().fail(failure.into());
+        self.environment().fail(&failure.into());
     }
 
     /// Waits for a [fatal error](Self::fail). Never completes if there is none.

@@ -56,8 +56,8 @@ impl Drop for DropHooksOnDrop {
 impl System {
     /// Registers `hook` to run in the given shutdown `phase`, for at most `timeout`.
     ///
-    /// If the hook panics or times out, or its phase has started already, that is logged and its
-    /// `name` is listed in the [`ShutdownError`].
+    /// If that phase has started already, the hook runs in the next one. If there is none, or the
+    /// hook panics or times out, that is logged and its `name` is listed in the [`ShutdownError`].
     ///
     /// ```
     /// # use std::time::Duration;
@@ -86,7 +86,7 @@ impl System {
         if skipped.is_some() {
             tracing::warn!(
                 hook = name,
-                "shutdown hook is skipped, because it was registered after its phase had started"
+                "shutdown hook is skipped, because it was registered after the last phase had started"
             );
         }
     }
@@ -94,16 +94,17 @@ impl System {
     /// Shuts the system down gracefully. A second call waits for the first to complete.
     ///
     /// This runs the `Announce` and `Drain` hooks, stops all actors in reverse start order, and
-    /// then runs the `Close` hooks. Each actor [finishes its work](crate::ActorRef::stop) within its
-    /// grace period. All of it ends within the
+    /// then runs the `Close` hooks. Each actor [finishes its work](crate::ActorRef::stop) within
+    /// its grace period. All of it ends within the
     /// [`shutdown_timeout`](crate::SystemBuilder::shutdown_timeout), which is 25 s by default.
     ///
-    /// Pool workers, keyed actors, [independent](crate::supervision::Strategy::independent) children
-    /// and adjacent actors from [`spawn_value`](Self::spawn_value) stop concurrently.
+    /// Pool workers, keyed actors, [independent](crate::supervision::Strategy::independent)
+    /// children and adjacent actors from [`spawn_value`](Self::spawn_value) stop concurrently.
     ///
     /// The shutdown waits for every handler and for the tasks of
     /// [`pipe_to_self`](crate::Context::pipe_to_self). Called from one of those, this method only
-    /// starts it, like [`stop`](Self::stop), and returns `Ok`. Its result goes to the other callers.
+    /// starts it, like [`stop`](Self::stop), and returns `Ok`. Its result goes to the other
+    /// callers.
     ///
     /// # Errors
     ///
@@ -159,8 +160,8 @@ impl System {
         self.start_shutdown();
     }
 
-    /// Starts the shutdown, unless it has started already. Returns `None` if there is no runtime, and
-    /// thus no actor.
+    /// Starts the shutdown, unless it has started already. Returns `None` if there is no runtime,
+    /// and thus no actor.
     fn start_shutdown(&self) -> Option<ShutdownResult> {
         let environment = self.environment();
         let runtime = environment.runtime()?;

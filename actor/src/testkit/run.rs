@@ -19,8 +19,8 @@ const WALL_CLOCK_START: Duration = Duration::from_secs(1_893_456_000);
 ///
 /// # Panics
 ///
-/// Panics if the test panics or the shutdown fails, for example because a failure escalated to the
-/// root or an actor had to be abandoned.
+/// Panics if the test panics or the shutdown fails, for example because of a fatal error, or
+/// because an actor did not finish its work.
 pub fn run<T>(seed: u64, test: impl AsyncFnOnce(System) -> T) -> T {
     in_virtual_time(seed, async {
         let mut bytes = [0; 32];

@@ -518,7 +518,7 @@ impl CellHeader {
         // An ask whose caller has left would not have been handled anyway.
         let is_wanted = attachment.is_none_or(|attachment| !attachment.is_finished());
         if refusal == RefusalReason::Stopped && is_wanted {
-            self.record_lost_message(message_type, Loss::DroppedMessage);
+            self.record_loss_unless_tolerated(message_type, Loss::DroppedMessage);
         }
 
         if let Some(attachment) = attachment {
@@ -620,7 +620,7 @@ impl CellHeader {
         for _ in 0..count {
             let reason = DeadLetterReason::Stopped;
             sink.record_consumed(&|| self.path(), message_type, message_type, reason);
-            self.record_lost_message(message_type, Loss::DroppedMessage);
+            self.record_loss_unless_tolerated(message_type, Loss::DroppedMessage);
         }
     }
 }

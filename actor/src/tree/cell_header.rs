@@ -316,8 +316,8 @@ impl CellHeader {
         }
     }
 
-    /// Records a lost message, unless its senders recover from such a loss.
-    pub(crate) fn record_lost_message(&self, message_type: &'static str, loss: Loss) {
+    /// Records `loss`, unless the senders of `message_type` recover from the end of its actors.
+    pub(crate) fn record_loss_unless_tolerated(&self, message_type: &'static str, loss: Loss) {
         if !self.environment.dead_letters.tolerates_loss(message_type) {
             self.record_loss(loss);
         }

@@ -167,7 +167,7 @@ fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &Pend
         let message = format!("{}: {failure:#}", header.path());
         header
             .environment
-            .fail(failure.clone().wrap(message).into());
+            .fail(&failure.clone().wrap(message).into());
     }
 
     match directive {
@@ -175,7 +175,7 @@ fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &Pend
         Directive::Stop => send_command(&**child, Command::Terminate),
         // The root has no supervisor. The other actors keep running until the shutdown stops them.
         Directive::Escalate if parent.header().parent.is_none() => {
-            header.environment.fail(failure.clone());
+            header.environment.fail(failure);
             send_command(&**child, Command::Terminate);
         }
         Directive::Escalate => {

@@ -18,6 +18,7 @@ use tracing::Dispatch;
 use super::links::SimLinks;
 use crate::process::{SimProcess, TaskSpawner};
 use crate::remote::{MemoryNetwork, Node, NodeBuilder};
+use crate::shutdown_hooks::ShutdownError;
 use crate::system::System;
 use crate::testkit::run::{in_virtual_time, wall_time};
 
@@ -546,6 +547,7 @@ impl TestCluster {
         let shutdowns = hosts.into_iter().map(async |(name, host)| {
             if let Some(running) = host.running
                 && let Err(error) = running.system.shutdown().await
+                && !is_only_lost_work(&error)
             {
                 panic!("node `{name}` failed to shut down cleanly (seed {seed}): {error}");
             }
@@ -553,6 +555,14 @@ impl TestCluster {
 
         join_all(shutdowns).await;
     }
+}
+
+/// Returns whether actors have lost work, and nothing else went wrong. That is to be expected at
+/// the end of a scenario, where all nodes stop at once and in the middle of their work.
+fn is_only_lost_work(error: &ShutdownError) -> bool {
+    let mut rest = error.clone();
+    rest.lost_work.clear();
+    rest.into_result().is_ok()
 }
 
 impl fmt::Debug for TestCluster {
