@@ -263,6 +263,8 @@ impl GroupRestartStep {
             Self::Wait => false,
             Self::Done => true,
             Self::Stop(member) => {
+                // If it has failed, it is waiting for a decision that this replaces.
+                deny_restart(&*member);
                 member.stop();
                 false
             }
