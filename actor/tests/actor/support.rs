@@ -49,6 +49,14 @@ where
     Command::Exec(Box::new(script))
 }
 
+/// Like [`exec`], for a `script` that does not await.
+pub(crate) fn exec_sync<F>(script: F) -> Command
+where
+    F: FnOnce(&mut Context<TestActor>) -> ActorResult + Send + 'static,
+{
+    exec(|ctx| Box::pin(std::future::ready(script(ctx))))
+}
+
 /// The specification of a `TestActor`: its name, supervision settings and children.
 #[derive(Clone)]
 pub(crate) struct TestActorSpec {

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use greenroom::prelude::*;
+use greenroom::supervision::{Backoff, Jitter};
 use metrics::{Counter, CounterFn, Gauge, GaugeFn, Histogram, Key, KeyName, Metadata, Recorder};
 use metrics::{SharedString, Unit, set_default_local_recorder};
 
@@ -87,6 +88,8 @@ enum Job {
     Fail,
     Work(Duration),
     Finish,
+    /// Tries to start a timer, a task and a stream.
+    StartAll,
 }
 
 struct Worker;
@@ -100,6 +103,11 @@ impl Actor for Worker {
             Job::Fail => return Err(Failure::message("injected failure")),
             Job::Work(duration) => tokio::time::sleep(duration).await,
             Job::Finish => ctx.stop(),
+            Job::StartAll => {
+                _ = ctx.set_timer("timer", REPORT_INTERVAL, Job::Noop);
+                _ = ctx.spawn_task(async {});
+                _ = ctx.attach_stream(futures::stream::empty::<()>(), |_| Job::Noop);
+            }
         }
         Ok(())
     }
@@ -127,6 +135,7 @@ async fn each_documented_metric_is_reported_by_name_and_labels() {
         "actor_restarts_total",
         "actors_spawned_total",
         "slow_handlers_total",
+        "actor_limit_refusals_total",
     ] {
         assert_eq!(
             recorder.value(&format!("counter greenroom_{name}{{system=shop}}")),
@@ -137,6 +146,7 @@ async fn each_documented_metric_is_reported_by_name_and_labels() {
 
     for name in [
         "actors",
+        "actors_restarting",
         "actors_abandoned",
         "mailbox_depth",
         "mailbox_max_utilization_ratio",
@@ -170,11 +180,35 @@ async fn each_documented_metric_is_reported_by_name_and_labels() {
 
     let count = recorder.0.lock().expect("lock is not poisoned").len();
     let stream_series = 3;
-    let expected = 9 + reasons.len() + stream_series;
+    let expected = 11 + reasons.len() + stream_series;
     assert_eq!(count, expected, "expected no undocumented series");
 
     system.shutdown().await.expect("no actor is abandoned");
     reporter.await.expect("reporter exits on shutdown");
+}
+
+#[tokio::test(start_paused = true)]
+async fn restarting_actors_and_refusals_at_a_limit_are_counted() {
+    let recorder = TestRecorder::default();
+    let _guard = set_default_local_recorder(&recorder);
+    let system = System::builder("shop").max_timers(0).max_tasks(0).build();
+    let reporter = system.clone();
+    tokio::spawn(async move { reporter.report_metrics(REPORT_INTERVAL).await });
+
+    let backoff = Backoff::constant(REPORT_INTERVAL * 3 / 2).jitter(Jitter::None);
+    let worker = system.spawn("a", || Worker).backoff(backoff).await.unwrap();
+    worker.tell(Job::StartAll).await.expect("tell succeeds");
+    worker.tell(Job::Fail).await.expect("tell succeeds");
+    tokio::time::sleep(Duration::from_secs(1)).await;
+
+    for restarting in [1.0, 0.0] {
+        wait_for_report().await;
+        let values = [
+            "gauge greenroom_actors_restarting{system=shop}",
+            "counter greenroom_actor_limit_refusals_total{system=shop}",
+        ];
+        assert_eq!(values.map(|name| recorder.value(name)), [restarting, 3.0]);
+    }
 }
 
 #[tokio::test(start_paused = true)]

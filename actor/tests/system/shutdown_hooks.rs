@@ -206,7 +206,7 @@ async fn shutdown_error_reports_all_problems_together() {
         error.to_string(),
         "the system stopped after a fatal error: injected failure; \
          actors abandoned because their handlers did not yield: \
-         /user/stuck; shutdown hooks timed out or panicked: panics"
+         /user/stuck; shutdown hooks timed out, panicked or were skipped: panics"
     );
 
     let paths: Vec<_> = error.abandoned.iter().map(|path| path.as_str()).collect();

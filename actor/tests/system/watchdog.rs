@@ -78,7 +78,14 @@ async fn blocked_worker_is_reported_while_it_is_blocked() {
 
     let system = system.slow_handler_threshold(3 * BLOCKED).build();
     let shared = system.spawn("shared", || Worker).await;
-    let own = system.spawn_blocking_actor("own", || Worker).await;
+    let own = system.spawn_blocking_actor("own", || Worker);
+    let own = own.slow_handler_threshold(3 * BLOCKED).await;
+
+    // The system's threshold does not apply to a dedicated thread.
+    let quiet = system.spawn_blocking_actor("quiet", || Worker).await;
+    let (_release_quiet, released) = mpsc::channel();
+    quiet.unwrap().block(released, 60 * SECOND).await.unwrap();
+
     for (worker, expected) in [(shared.unwrap(), 1), (own.unwrap(), 0)] {
         let (_release, released) = mpsc::channel();
         worker.block(released, 60 * SECOND).await.unwrap();
@@ -88,6 +95,8 @@ async fn blocked_worker_is_reported_while_it_is_blocked() {
         let blocked = reports.count(&[&handler, "blocked its thread"]);
         assert_eq!(blocked, expected, "{handler}");
     }
+
+    assert_eq!(reports.count(&["actor=/user/quiet "]), 0);
 }
 
 #[tokio::test]

@@ -114,6 +114,7 @@ struct Writer {
 }
 
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[actor]
 impl Writer {
@@ -126,7 +127,9 @@ impl Writer {
     #[message]
     async fn tick(&mut self, ctx: &mut Context<Self>) {
         let Some((flow, ledger)) = &self.target else {
-            return self.find_target(ctx).await;
+            // Connecting to a node that has shut down would outlast this actor's grace period.
+            let _ = tokio::time::timeout(LOOKUP_TIMEOUT, self.find_target(ctx)).await;
+            return;
         };
 
         for _ in 0..2 {

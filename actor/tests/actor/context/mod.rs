@@ -1,5 +1,7 @@
 //! Features of `Context`: watches, timers, tasks, streams and the stash.
 
+mod limits;
+mod sources;
 mod stash;
 mod streams;
 mod tasks;

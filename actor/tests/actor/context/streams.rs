@@ -147,45 +147,20 @@ async fn map_panic_ends_the_stream_but_not_the_actor() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stream_is_not_polled_while_mailbox_is_full() {
-    let (_system, harness, a) = setup(2).await;
+async fn stream_is_not_read_ahead() {
+    let (_system, _harness, a) = setup(64).await;
     let (stream, pulled) = counted(stream::iter(0..100_u32));
-    a.tell(attach(stream)).await.expect("tell succeeds");
-    a.tell(Command::Work(secs(10)))
-        .await
-        .expect("tell succeeds");
-    sleep(secs(9)).await;
+    let attach = exec_sync(|ctx| {
+        ctx.attach_stream(stream, |_| Command::Work(secs(1)))?;
+        Ok(())
+    });
+    a.tell(attach).await.expect("tell succeeds");
+    sleep(ms(500)).await;
 
-    let prefetched = pulled.load(Ordering::SeqCst);
-    assert!(
-        prefetched <= 2,
-        "{prefetched} items pulled for 2 mailbox slots"
-    );
-
-    sleep(secs(2)).await;
-    assert_eq!(pulled.load(Ordering::SeqCst), 100);
-
-    harness.take_matching(&["works", "worked"]);
-    let (_system, harness, a) = setup(2).await;
-    a.tell(attach(ticking(secs(1))))
-        .await
-        .expect("tell succeeds");
-    a.tell(Command::Work(secs(60)))
-        .await
-        .expect("tell succeeds");
-    sleep(ms(60_500)).await;
-
-    // Only the items that fit in the mailbox and the next one have arrived. Later items are not due
-    // yet, because the stream is not polled while the mailbox is full.
-    let logged = harness.take_log();
-    assert_eq!(
-        logged,
-        [
-            vec!["a works".to_owned(), "a worked".to_owned()],
-            log_lines(0..2)
-        ]
-        .concat()
-    );
+    for started in 1..=10 {
+        assert_eq!(pulled.load(Ordering::SeqCst), started);
+        sleep(secs(1)).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -233,30 +208,26 @@ async fn restart_drops_stream_without_notifying_next_instance() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn items_queued_for_previous_instance_become_stale_dead_letters() {
+async fn restart_loses_no_item_that_was_read() {
     let (system, harness, a) = setup(64).await;
-    a.tell(attach(stream::iter(0..10)))
-        .await
-        .expect("tell succeeds");
-
-    a.tell(exec(|_| {
+    let (stream, pulled) = counted(stream::iter(0..10));
+    let fail_slowly = exec(|_| {
         Box::pin(async {
             sleep(secs(1)).await;
             Err(Failure::message("injected failure"))
         })
-    }))
-    .await
-    .expect("tell succeeds");
+    });
+    for command in [attach(stream), fail_slowly, Command::Log(77)] {
+        a.try_tell(command).expect("tell succeeds");
+    }
 
-    a.tell(Command::Log(77)).await.expect("tell succeeds");
     sleep(secs(3)).await;
     assert_eq!(
-        harness.take_matching(&["0", "1", "77", "1000"]),
-        log_lines([77])
+        harness.take_matching(&["a 0", "a 1", "77", "1000"]),
+        log_lines([0, 77])
     );
-
-    // Ten items plus the `Finished` event.
-    assert_eq!(system.dead_letter_counts().stale, 11);
+    assert_eq!(pulled.load(Ordering::SeqCst), 1);
+    assert_eq!(system.dead_letter_counts().stale, 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -310,8 +281,7 @@ async fn infinite_stream_does_not_prevent_stop() {
     );
     assert_eq!(logged, log_lines(0..count), "no item should be skipped");
 
-    // One item may already have been pulled when the mailbox closed.
-    assert!(system.dead_letter_counts().total() <= 1);
+    assert_eq!(system.dead_letter_counts().total(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -324,11 +294,11 @@ async fn aborting_one_stream_leaves_others_running() {
         ctx.attach_stream(ticking(secs(2)).map(|n| n + 100), log_event)
             .expect("stream attaches");
 
-        Box::pin(async move {
+        tokio::spawn(async move {
             sleep(ms(1_500)).await;
             first.abort();
-            Ok(())
-        })
+        });
+        Box::pin(async { Ok(()) })
     });
 
     a.tell(attach).await.expect("tell succeeds");
@@ -341,7 +311,7 @@ async fn streams_count_toward_the_task_limit() {
     let (_system, harness, a) = setup(4).await;
     let harness_clone = harness.clone();
     let attach = exec(move |ctx| {
-        for _ in 0..10_000 {
+        for _ in 0..100_000 {
             ctx.attach_stream(stream::pending(), log_event)
                 .expect("stream attaches");
         }
@@ -396,7 +366,7 @@ async fn stream_loses_no_items_under_any_overflow_policy() {
     for configure in POLICIES {
         let (system, harness, pulled) = spawn_with_stream(configure).await;
         sleep(secs(5)).await;
-        assert_eq!(pulled.load(Ordering::SeqCst), 4);
+        assert_eq!(pulled.load(Ordering::SeqCst), 0);
 
         sleep(secs(6)).await;
         assert!(
@@ -412,7 +382,9 @@ async fn stream_loses_no_items_under_any_overflow_policy() {
 #[tokio::test(start_paused = true)]
 async fn stream_into_unbounded_mailbox_yields_to_other_tasks() {
     let (_system, _harness, pulled) = spawn_with_stream(|m| m.unbounded()).await;
-    let mut max_per_turn = 0;
+    sleep(secs(10)).await;
+
+    let mut max_per_turn = pulled.load(Ordering::SeqCst);
     while pulled.load(Ordering::SeqCst) < ITEM_COUNT as usize {
         let before = pulled.load(Ordering::SeqCst);
         tokio::task::yield_now().await;

@@ -98,7 +98,7 @@ async fn result_queued_for_previous_instance_becomes_stale_dead_letter() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn results_and_items_awaiting_capacity_become_stale_on_restart() {
+async fn result_awaiting_capacity_becomes_stale_on_restart() {
     let system = System::new("tasks");
     let harness = Harness::default();
     let a = system
@@ -109,8 +109,7 @@ async fn results_and_items_awaiting_capacity_become_stale_on_restart() {
         ctx.pipe_to_self(tokio::time::sleep(ms(9)), |_| Command::Log(1))
             .expect("task spawns");
 
-        // The mailbox has a free slot when the stream is first polled, but is full by the time the
-        // item is ready.
+        // Unlike the result, the item is never produced, so it is no dead letter.
         let delayed = futures::stream::once(tokio::time::sleep(ms(9)));
         ctx.attach_stream(Box::pin(delayed), |_| Command::Log(2))
             .expect("stream attaches");
@@ -127,7 +126,7 @@ async fn results_and_items_awaiting_capacity_become_stale_on_restart() {
     assert_eq!(harness.take_matching(&["a 1", "a 2", "a 3"]), ["a 3"]);
 
     let counts = system.dead_letter_counts();
-    assert_eq!((counts.stale, counts.failed, counts.total()), (2, 1, 3));
+    assert_eq!((counts.stale, counts.failed, counts.total()), (1, 1, 2));
 }
 
 #[tokio::test(start_paused = true)]
@@ -178,7 +177,7 @@ async fn task_result_waits_for_mailbox_capacity() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn task_result_for_stopping_actor_becomes_dead_letter() {
+async fn task_result_for_stopping_actor_is_handled() {
     let (system, harness) = setup().await;
     harness.tell("a", pipe(secs(1), 1));
     harness.tell("a", Command::Work(secs(3)));
@@ -187,8 +186,33 @@ async fn task_result_for_stopping_actor_becomes_dead_letter() {
     let a = harness.actor("a");
     a.stop();
     a.terminated().await;
-    assert_eq!(harness.take_matching(&["a 1", "worked"]), ["a worked"]);
+    assert_eq!(
+        harness.take_matching(&["a 1", "worked"]),
+        ["a worked", "a 1"]
+    );
+    assert_eq!(system.dead_letter_counts().total(), 0);
+}
 
+#[tokio::test(start_paused = true)]
+async fn task_result_for_closed_mailbox_is_a_dead_letter_and_lost_work() {
+    let (system, harness) = setup().await;
+    let stop_and_wait = exec(|ctx| {
+        ctx.stop();
+        Box::pin(async {
+            sleep(secs(2)).await;
+            Ok(())
+        })
+    });
+    harness.tell("a", pipe(secs(1), 1));
+    harness.tell("a", stop_and_wait);
+
+    let error = system.shutdown().await.unwrap_err();
+    assert_eq!(
+        error.to_string(),
+        "actors lost work: /user/a (canceled tasks: 1)"
+    );
+
+    sleep(ms(1)).await;
     let counts = system.dead_letter_counts();
     assert_eq!((counts.stopped, counts.total()), (1, 1), "{counts:?}");
 }
@@ -260,7 +284,7 @@ async fn task_limit_rejects_spawns_until_tasks_finish() {
         "a",
         exec(|ctx| {
             Box::pin(async move {
-                for _ in 0..10_000 {
+                for _ in 0..100_000 {
                     ctx.spawn_task(async { tokio::time::sleep(secs(1)).await })?;
                 }
 

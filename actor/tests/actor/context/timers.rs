@@ -175,7 +175,7 @@ async fn interval_keeps_its_schedule_and_coalesces_missed_ticks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ticks_precede_queued_messages_and_use_no_mailbox_slot() {
+async fn tick_follows_the_messages_queued_before_it_and_uses_no_mailbox_slot() {
     let system = System::new("timers");
     let harness = Harness::default();
     let a = system
@@ -198,7 +198,7 @@ async fn ticks_precede_queued_messages_and_use_no_mailbox_slot() {
     sleep(secs(3)).await;
     assert_eq!(
         harness.take_matching(&["a 1", "a 2", "a 3"]),
-        ["a 1", "a 2", "a 3"]
+        ["a 2", "a 3", "a 1"]
     );
 }
 
@@ -217,7 +217,7 @@ async fn shortest_interval_coalesces_ticks_missed_in_long_handler() {
     harness.tell("a", busy);
     harness.tell("a", Command::Log(2));
     sleep(ms(5_001)).await;
-    assert_eq!(harness.take_matching(&["a 1", "a 2"])[..2], ["a 1", "a 2"]);
+    assert_eq!(harness.take_matching(&["a 1", "a 2"])[..2], ["a 2", "a 1"]);
 
     sleep(ms(10)).await;
     assert_eq!(harness.instance("a").await, 1);
@@ -318,7 +318,7 @@ async fn timers_fire_while_stopping_actor_drains() {
     let a = harness.actor("a");
     a.stop();
     a.terminated().await;
-    assert_eq!(harness.take_matching(&["a 1", "a 2"]), ["a 1", "a 2"]);
+    assert_eq!(harness.take_matching(&["a 1", "a 2"]), ["a 2", "a 1"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -328,7 +328,7 @@ async fn zero_period_and_too_many_timers_are_errors() {
         let zero = ctx.set_interval("t", Duration::ZERO, || Command::Log(1));
         assert_eq!(zero, Err(TimerError::ZeroPeriod));
 
-        for key in 0..1_024u64 {
+        for key in 0..100_000u64 {
             ctx.set_timer(key, Duration::MAX, Command::Log(1))
                 .expect("timer is set");
         }

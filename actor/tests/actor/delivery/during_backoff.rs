@@ -9,60 +9,74 @@ use greenroom_resilience::backoff::{Backoff, Jitter};
 use tokio::time::Instant;
 
 use crate::delivery::recorder::{Harness, Msg, settle};
-use crate::delivery::scenario::spawn_ask;
+use crate::delivery::scenario::{AskHandle, spawn_ask};
+
+/// Returns an actor that has just begun a backoff of 60 s, with two tells and an ask queued.
+async fn setup() -> (System, Harness, ActorRef<Msg>, AskHandle) {
+    let delay = Duration::from_secs(60);
+    let backoff = Backoff::exponential(delay..=delay).jitter(Jitter::None);
+    let strategy = Strategy::one_for_one().backoff(backoff);
+    let system = System::builder("waiting").supervision(strategy).build();
+
+    let harness = Harness::new();
+    let actor = system.spawn("actor", harness.factory()).await.unwrap();
+    for message in [Msg::Fail, Msg::Record(1), Msg::Record(2)] {
+        actor.try_tell(message).unwrap();
+    }
+
+    let response = spawn_ask(&actor, |reply| Msg::Get(3, reply));
+    settle().await;
+    assert!(
+        !response.is_finished(),
+        "the ask should wait for the restart"
+    );
+
+    (system, harness, actor, response)
+}
 
 #[tokio::test(start_paused = true)]
-async fn stop_or_kill_during_backoff_dead_letters_queued_messages() {
-    for kill in [false, true] {
-        let delay = Duration::from_secs(60);
-        let backoff = Backoff::exponential(delay..=delay).jitter(Jitter::None);
-        let strategy = Strategy::one_for_one().backoff(backoff);
-        let system = System::builder("waiting").supervision(strategy).build();
-        let mut dead_letters = system.dead_letters(10);
+async fn stop_during_backoff_hands_queued_messages_to_a_new_instance() {
+    let (system, harness, actor, response) = setup().await;
+    let start = Instant::now();
+    actor.stop();
 
-        let harness = Harness::new();
-        let actor = system.spawn("actor", harness.factory()).await.unwrap();
-        for message in [Msg::Fail, Msg::Record(1), Msg::Record(2)] {
-            actor.try_tell(message).unwrap();
-        }
+    let later = actor.try_tell(Msg::Record(4));
+    assert!(matches!(later, Err(TrySendError::Stopped(Msg::Record(4)))));
 
-        let response = spawn_ask(&actor, |reply| Msg::Get(3, reply));
-        settle().await;
-        assert!(
-            !response.is_finished(),
-            "the ask should wait for the restart"
-        );
+    // The backoff is cut to a fiftieth of the grace period.
+    let (result, finished_at) = response.await.unwrap();
+    assert!(matches!(result, Ok(3)), "{result:?}");
+    assert!(finished_at - start < Duration::from_millis(105));
 
-        let start = Instant::now();
-        if kill {
-            actor.kill()
-        } else {
-            actor.stop()
-        }
+    assert!(matches!(actor.terminated().await, StopReason::Stopped));
+    assert_eq!(harness.handled(), [1, 2, 3]);
+    assert_eq!(system.dead_letter_counts().total(), 1);
+}
 
-        let later = actor.try_tell(Msg::Record(4));
-        assert!(matches!(later, Err(TrySendError::Stopped(Msg::Record(4)))));
+#[tokio::test(start_paused = true)]
+async fn kill_during_backoff_dead_letters_queued_messages() {
+    let (system, harness, actor, response) = setup().await;
+    let mut dead_letters = system.dead_letters(10);
+    let start = Instant::now();
+    actor.kill();
 
-        let (result, finished_at) = response.await.unwrap();
-        assert!(matches!(result, Err(AskError::Stopped)), "{result:?}");
-        assert!(
-            finished_at - start < Duration::from_millis(5),
-            "should fail at once"
-        );
+    let later = actor.try_tell(Msg::Record(4));
+    assert!(matches!(later, Err(TrySendError::Stopped(Msg::Record(4)))));
 
-        let reason = actor.terminated().await;
-        assert_eq!(matches!(reason, StopReason::Killed), kill, "{reason}");
+    let (result, finished_at) = response.await.unwrap();
+    assert!(matches!(result, Err(AskError::Stopped)), "{result:?}");
+    assert!(
+        finished_at - start < Duration::from_millis(5),
+        "should fail at once"
+    );
+    assert!(matches!(actor.terminated().await, StopReason::Killed));
 
+    for number in 1..4 {
         let dead_letter = dead_letters.try_recv().unwrap();
-        assert!(matches!(dead_letter.reason, DeadLetterReason::Failed(_)));
-
-        for number in 1..4 {
-            let dead_letter = dead_letters.try_recv().unwrap();
-            assert!(matches!(dead_letter.reason, DeadLetterReason::Stopped));
-            assert_eq!(dead_letter.take_message::<Msg>().unwrap().number(), number);
-        }
-
-        assert!(dead_letters.try_recv().is_none());
-        assert!(harness.handled().is_empty());
+        assert!(matches!(dead_letter.reason, DeadLetterReason::Stopped));
+        assert_eq!(dead_letter.take_message::<Msg>().unwrap().number(), number);
     }
+
+    assert!(dead_letters.try_recv().is_none());
+    assert!(harness.handled().is_empty());
 }

@@ -101,13 +101,18 @@ async fn resumed_failure_loses_only_the_current_message() {
 /// The handler fails after `stop()` and after `ctx.stop()`. Without the stop request, the actor
 /// would be restarted in both cases.
 #[tokio::test(start_paused = true)]
-async fn failure_while_stopping_loses_all_messages() {
-    for scenario in [
-        Scenario::Stop(Some(HandlerAction::Fail)),
-        Scenario::HandlerEnds(HandlerAction::FinishAndFail, OnFailure::Restart),
-    ] {
-        let report = run_scenario(scenario).await;
-        assert_current_message_failed(&report);
-        assert_mailbox_dropped(&report);
-    }
+async fn failure_while_stopping_loses_only_the_current_message() {
+    let report = run_scenario(Scenario::Stop(Some(HandlerAction::Fail))).await;
+    assert_current_message_failed(&report);
+    assert_eq!(report.handled, [1, 2, 3, 4]);
+    assert_asks_answered(&report);
+    assert_eq!(report.late_tell, Err("stopped, message returned"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn failure_after_self_stop_loses_all_messages() {
+    let scenario = Scenario::HandlerEnds(HandlerAction::FinishAndFail, OnFailure::Restart);
+    let report = run_scenario(scenario).await;
+    assert_current_message_failed(&report);
+    assert_mailbox_dropped(&report);
 }

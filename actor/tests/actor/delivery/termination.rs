@@ -12,22 +12,25 @@ use crate::delivery::failure::{assert_asks_answered, assert_mailbox_dropped};
 use crate::delivery::recorder::{HandlerAction, Harness, Msg, settle};
 use crate::delivery::scenario::{STOP_GRACE, Scenario, TELLS, run_scenario, spawn_ask};
 
-/// The actor is stopped once with `stop()` and once with `ctx.stop()`.
 #[tokio::test(start_paused = true)]
 async fn stop_handles_queued_messages_and_refuses_later_ones() {
-    for scenario in [
-        Scenario::Stop(Some(HandlerAction::Reply)),
-        Scenario::HandlerEnds(HandlerAction::Finish, OnFailure::Stop),
-    ] {
-        let report = run_scenario(scenario).await;
-        assert_eq!(report.handled.first(), Some(&0));
-        assert!(matches!(report.current_ask, Ok(0)), "{report:?}");
+    let report = run_scenario(Scenario::Stop(Some(HandlerAction::Reply))).await;
+    assert_eq!(report.handled.first(), Some(&0));
+    assert!(matches!(report.current_ask, Ok(0)), "{report:?}");
 
-        report.assert_handled(TELLS);
-        assert_asks_answered(&report);
-        assert!(report.dead_letters.is_empty(), "{:?}", report.dead_letters);
-        assert_eq!(report.late_tell, Err("stopped, message returned"));
-    }
+    report.assert_handled(TELLS);
+    assert_asks_answered(&report);
+    assert!(report.dead_letters.is_empty(), "{:?}", report.dead_letters);
+    assert_eq!(report.late_tell, Err("stopped, message returned"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn self_stop_finishes_only_the_current_message() {
+    let scenario = Scenario::HandlerEnds(HandlerAction::Finish, OnFailure::Stop);
+    let mut report = run_scenario(scenario).await;
+    assert!(matches!(report.current_ask, Ok(0)), "{report:?}");
+    assert_eq!(report.handled.remove(0), 0);
+    assert_mailbox_dropped(&report);
 }
 
 #[tokio::test(start_paused = true)]
@@ -153,7 +156,7 @@ async fn parent_killed_while_children_stop_is_not_abandoned() {
 
     let start = Instant::now();
     let reason = parent.terminated().await;
-    assert!(matches!(reason, StopReason::Stopped), "{reason:?}");
+    assert!(matches!(reason, StopReason::Killed), "{reason:?}");
     assert!(
         start.elapsed() < Duration::from_secs(1),
         "the kill should propagate to the children"

@@ -3,6 +3,7 @@
 mod keys;
 mod limits;
 mod passivate;
+mod timers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -217,7 +217,7 @@ async fn actor_that_yields_within_kill_grace_is_not_abandoned() {
     block_actor(&a, flag).await;
     a.stop();
 
-    // Timers fire in order, so once this one has fired, the stop has escalated to a kill.
+    // Timers fire in order, so once this one has fired, the kill grace period has begun.
     let later = exec(|ctx| {
         let set = ctx.set_timer("later", ms(10), Command::Log(1));
         Box::pin(async { Ok(set?) })
@@ -227,7 +227,12 @@ async fn actor_that_yields_within_kill_grace_is_not_abandoned() {
 
     flag.store(false, Ordering::SeqCst);
     let reason = a.terminated().await;
-    assert!(matches!(reason, StopReason::Killed), "{reason}");
+    assert!(matches!(reason, StopReason::Stopped), "{reason}");
+    assert_eq!(
+        harness.count("a ended"),
+        1,
+        "its handler was not interrupted"
+    );
 
     system.shutdown().await.expect("no actor is abandoned");
 }

@@ -254,7 +254,6 @@ async fn blocked_timer_tick_does_not_change_dead_letter_counts() {
     for block_in_closure in [true, false] {
         let fixture = setup();
         let a = fixture.harness.spawn(&fixture.system, &spec("a")).await;
-        let other = fixture.harness.spawn(&fixture.system, &spec("other")).await;
         let flag = Arc::clone(&fixture.flag);
         let entered = Arc::new(AtomicBool::new(false));
         let entered_clone = Arc::clone(&entered);
@@ -273,31 +272,14 @@ async fn blocked_timer_tick_does_not_change_dead_letter_counts() {
             command_holding(OnDrop(move || block()))
         };
 
-        // One handler sets the timer and blocks, so that no tick can run in between.
-        let busy = Arc::new(AtomicBool::new(true));
-        let is_busy = Arc::new(AtomicBool::new(false));
-        let busy_clone = Arc::clone(&busy);
-        let is_busy_clone = Arc::clone(&is_busy);
-        let set_and_block = exec(move |ctx| {
-            let set = ctx.set_interval("tick", ms(1), make_tick);
-            Box::pin(async move {
-                // Yield so that this thread arms the timer before it blocks.
-                tokio::task::yield_now().await;
-                is_busy_clone.store(true, Ordering::SeqCst);
-                spin_while(&busy_clone);
-                Ok(set?)
-            })
+        // A tick follows the queued messages, so only stashed ones can be dequeued during it.
+        let stash_and_set = exec_sync(move |ctx| {
+            for command in log_commands(3) {
+                assert!(ctx.stash(command).is_ok());
+            }
+            Ok(ctx.set_interval("tick", ms(1), make_tick)?)
         });
-        block_with_batch(&a, (set_and_block, is_busy), log_commands(3)).await;
-
-        // Timers fire in order, so once this one has fired, the earlier tick is due as well.
-        let later = exec(|ctx| {
-            let set = ctx.set_timer("later", ms(2), Command::Log(1));
-            Box::pin(async { Ok(set?) })
-        });
-        other.tell(later).await.expect("tell succeeds");
-        wait_until(|| fixture.harness.count("other 1") == 1).await;
-        busy.store(false, Ordering::SeqCst);
+        a.tell(stash_and_set).await.expect("tell succeeds");
         wait_until(|| entered.load(Ordering::SeqCst)).await;
 
         fixture.abandon(&a).await;

@@ -90,10 +90,10 @@ async fn hanging_stopped_hook_is_bounded_by_stop_grace() {
         assert!(elapsed >= secs(2) && elapsed < ms(2_100), "{elapsed:?}");
         assert_eq!(harness.count("a ended"), 0);
 
-        system
-            .shutdown()
-            .await
-            .expect("the hook is cancelled, so the actor is not abandoned");
+        // The hook is canceled, so the actor is not abandoned. That of the next instance hangs too.
+        let error = system.shutdown().await.err().map(|error| error.to_string());
+        let expected = "actors lost work: /user/a (`stopped` did not complete)";
+        assert_eq!(error.as_deref(), fails.then_some(expected));
     }
 }
 

@@ -1,9 +1,12 @@
 //! System shutdown, both graceful and by dropping the runtime.
 
+use std::future::pending;
 use std::time::Duration;
 
+use greenroom::ShutdownPhase;
 use greenroom::prelude::*;
 use tokio::runtime::{Builder, Runtime};
+use tokio::time::Instant;
 
 use crate::support::*;
 
@@ -73,22 +76,83 @@ async fn shutdown_continues_when_its_future_is_dropped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn actor_awaiting_shutdown_is_killed_after_its_grace() {
-    let system = System::new("shutdown");
-    let harness = Harness::default();
-    let a = harness.spawn(&system, &spec("a").stop_grace(secs(2))).await;
-    let system_clone = system.clone();
-    harness.tell(
-        "a",
-        exec(move |_| {
+async fn shutdown_from_a_handler_or_a_task_loses_no_work() {
+    for is_task in [false, true] {
+        let system = System::new("shutdown");
+        let harness = Harness::default();
+        let a = harness.spawn(&system, &spec("a")).await;
+        let shut_down = exec(move |ctx| {
+            let system = ctx.system();
             Box::pin(async move {
-                system_clone.shutdown().await?;
+                let shutdown = async move { system.shutdown().await.unwrap() };
+                if is_task {
+                    ctx.pipe_to_self(shutdown, |_| Command::Log(0))?;
+                } else {
+                    shutdown.await;
+                }
                 Ok(())
             })
-        }),
-    );
-    assert!(matches!(a.terminated().await, StopReason::Killed));
-    assert!(matches!(system.terminated().await, StopReason::Stopped));
+        });
+        harness.tell("a", shut_down);
+        harness.tell("a", Command::Log(1));
+
+        let reason = tokio::time::timeout(ms(10), a.terminated()).await.unwrap();
+        assert!(matches!(reason, StopReason::Stopped), "{reason}");
+        assert_eq!((harness.count("a 1"), harness.count("a starts")), (1, 1));
+        system.shutdown().await.expect("clean shutdown");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn shutdown_kills_the_remaining_actors_before_its_deadline() {
+    let short = System::builder("short").shutdown_timeout(secs(10)).build();
+    for (system, timeout) in [(System::new("default"), secs(25)), (short, secs(10))] {
+        let harness = Harness::default();
+        for name in ["a", "b"] {
+            harness
+                .spawn(&system, &spec(name).stop_grace(Duration::MAX))
+                .await;
+        }
+        harness.tell("b", Command::Work(secs(3_600)));
+
+        let log = harness.clone();
+        let close = async move || log.log("closed");
+        system.on_shutdown(ShutdownPhase::Close, "close", secs(1), close);
+        system.on_shutdown(ShutdownPhase::Drain, "hangs", Duration::MAX, pending::<()>);
+
+        let start = Instant::now();
+        let error = system.shutdown().await.unwrap_err();
+        assert!((timeout * 9 / 10..timeout).contains(&start.elapsed()));
+        assert_eq!(
+            error.to_string(),
+            "the remaining actors were killed at the `shutdown_timeout`; actors lost work: \
+             /user/a (`stopped` did not complete), \
+             /user/b (failed messages: 1, `stopped` did not complete); \
+             shutdown hooks timed out, panicked or were skipped: hangs"
+        );
+        assert_eq!(harness.count("closed"), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn hook_that_is_registered_after_its_phase_has_started_is_reported() {
+    let system = System::new("shutdown");
+    let harness = Harness::default();
+    harness.spawn(&system, &spec("a").stop_delay(secs(2))).await;
+    system.stop();
+    sleep(secs(1)).await;
+
+    for (phase, name) in [
+        (ShutdownPhase::Drain, "late"),
+        (ShutdownPhase::Close, "timely"),
+    ] {
+        let log = harness.clone();
+        system.on_shutdown(phase, name, secs(1), async move || log.log(name));
+    }
+
+    let error = system.shutdown().await.unwrap_err();
+    assert_eq!(error.failed_hooks, ["late"]);
+    assert_eq!(harness.take_matching(&["late", "timely"]), ["timely"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -205,12 +269,16 @@ fn dropping_the_runtime_kills_live_actors() {
         other.block_on(async {
             let refused = system.spawn("late", harness.factory(&spec("late"))).await;
             assert!(
-                matches!(refused, Err(SpawnError::ShuttingDown)),
+                matches!(refused, Err(SpawnError::RuntimeShutDown)),
                 "{refused:?}"
             );
 
             let shutdown = tokio::time::timeout(Duration::from_secs(5), system.shutdown()).await;
-            shutdown.expect("no timeout").expect("clean shutdown");
+            let error = shutdown.expect("no timeout").unwrap_err().to_string();
+            assert!(
+                error.ends_with("runtime shut down before the system"),
+                "{error}"
+            );
         });
     }
 }

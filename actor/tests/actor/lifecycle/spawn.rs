@@ -289,13 +289,23 @@ async fn failed_start_of_a_value_reaches_its_watchers_and_senders() {
 
 #[tokio::test(start_paused = true)]
 async fn start_works_on_any_thread_once_the_system_has_a_runtime() {
-    let system = System::new("spawn");
     let harness = Harness::default();
-    let start = || system.spawn("a", harness.factory(&spec("a"))).start();
-    let start_on_thread = || std::thread::scope(|scope| scope.spawn(start).join().unwrap());
-    assert!(matches!(start_on_thread(), Err(SpawnError::NoRuntime)));
+    let start_on_thread = |system: &System| {
+        let start = || system.spawn("a", harness.factory(&spec("a"))).start();
+        std::thread::scope(|scope| scope.spawn(start).join().unwrap())
+    };
 
-    harness.spawn(&system, &spec("first")).await;
-    let actor = start_on_thread().unwrap();
-    assert_eq!(actor.ask(Command::GetInstance).await.unwrap(), 1);
+    let created_outside = std::thread::spawn(|| System::new("outside"))
+        .join()
+        .unwrap();
+    assert!(matches!(
+        start_on_thread(&created_outside),
+        Err(SpawnError::NoRuntime)
+    ));
+    harness.spawn(&created_outside, &spec("first")).await;
+
+    for system in [created_outside, System::new("inside")] {
+        let actor = start_on_thread(&system).unwrap();
+        assert_eq!(actor.ask(Command::GetInstance).await.unwrap(), 1);
+    }
 }

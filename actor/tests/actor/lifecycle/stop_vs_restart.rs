@@ -1,4 +1,4 @@
-//! An actor that was asked to stop is not restarted, whatever happens before it terminates.
+//! An actor that was asked to stop is restarted only to finish its work, and never escalates.
 
 use greenroom::prelude::*;
 use greenroom::supervision::{OnFailure, RestartType, Strategy};
@@ -31,32 +31,37 @@ fn assert_failed(reason: &StopReason) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stop_during_backoff_dead_letters_queued_messages() {
-    let (system, harness, a) = setup(one_for_one(), spec("a")).await;
-    harness.tell("a", Command::Fail);
-    sleep(ms(5)).await;
-    harness.tell("a", Command::Log(1));
+async fn stop_during_backoff_restarts_only_for_queued_messages() {
+    for queued in [0, 1] {
+        let (system, harness, a) = setup(one_for_one(), spec("a")).await;
+        harness.tell("a", Command::Fail);
+        sleep(ms(5)).await;
+        for _ in 0..queued {
+            harness.tell("a", Command::Log(1));
+        }
 
-    let mut response = Box::pin(a.ask(Command::GetInstance).into_future());
-    assert!(is_pending(&mut response).await);
+        let start = Instant::now();
+        a.stop();
+        let reason = a.terminated().await;
+        if queued == 0 {
+            assert_failed(&reason);
+            assert!(start.elapsed() < ms(2), "should not wait for the backoff");
+        } else {
+            assert!(matches!(reason, StopReason::Stopped), "{reason}");
+        }
 
-    let start = Instant::now();
-    a.stop();
-    assert_failed(&a.terminated().await);
-    assert!(matches!(response.await, Err(AskError::Stopped)));
-    assert!(
-        start.elapsed() < ms(2),
-        "stop should not wait for the backoff"
-    );
-    assert_eq!(harness.count("a starts"), 1);
-    assert_eq!(harness.count("a 1"), 0);
-    assert_eq!(system.dead_letter_counts().stopped, 2);
+        assert_eq!(
+            (harness.count("a starts"), harness.count("a 1")),
+            (1 + queued, queued)
+        );
+        assert_eq!(system.dead_letter_counts().stopped, 0);
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_while_draining_dead_letters_remaining_messages() {
+async fn failure_that_would_escalate_while_draining_dead_letters_remaining_messages() {
     let escalate = one_for_one().on_failure(|_| OnFailure::Escalate);
-    for strategy in [one_for_one(), one_for_one().intensity(0, secs(1)), escalate] {
+    for strategy in [one_for_one().intensity(0, secs(1)), escalate] {
         let (system, harness, a) = setup(strategy, spec("a")).await;
         harness.tell("a", Command::Work(ms(5)));
         harness.tell("a", Command::Fail);
@@ -100,13 +105,18 @@ async fn resumed_failure_does_not_interrupt_draining() {
         let reason = a.terminated().await;
         assert_eq!(matches!(reason, StopReason::Stopped), stops, "{reason}");
         assert_eq!(matches!(reason, StopReason::Finished), !stops, "{reason}");
-        assert_eq!((harness.count("a starts"), harness.count("a 1")), (1, 1));
-        assert_eq!(system.dead_letter_counts().stopped, 0);
+        assert_eq!(
+            (harness.count("a starts"), harness.count("a 1")),
+            (1, usize::from(stops))
+        );
+        assert_eq!(system.dead_letter_counts().stopped, u64::from(!stops));
 
-        // The same holds during system shutdown, which stays clean.
+        // The top level restarts instead, and a shutdown reports only the failed message.
         harness.tell("boss", Command::Fail);
         harness.tell("boss", Command::Log(2));
-        system.shutdown().await.expect("clean shutdown");
+        let error = system.shutdown().await.unwrap_err().to_string();
+        assert_eq!(error, "actors lost work: /user/boss (failed messages: 1)");
+        assert_eq!(harness.count("boss 2"), 1);
     }
 }
 
@@ -138,8 +148,14 @@ async fn self_stopping_actor_is_not_restarted_with_its_sibling() {
     harness.spawn(&system, &parent).await;
 
     let a = harness.actor("a");
-    harness.tell("a", Command::Finish);
-    harness.tell("a", Command::Work(ms(5)));
+    let finish_slowly = exec(|ctx| {
+        ctx.stop();
+        Box::pin(async {
+            sleep(ms(5)).await;
+            Ok(())
+        })
+    });
+    harness.tell("a", finish_slowly);
     harness.tell("a", Command::Log(1));
     sleep(ms(1)).await;
     harness.tell("b", Command::Fail);
@@ -148,7 +164,7 @@ async fn self_stopping_actor_is_not_restarted_with_its_sibling() {
     assert!(matches!(reason, StopReason::Finished), "{reason}");
     assert_eq!(harness.instance("b").await, 2);
     assert_eq!(harness.count("a starts"), 1);
-    assert_eq!((harness.count("a worked"), harness.count("a 1")), (1, 0));
+    assert_eq!((harness.count("a ended"), harness.count("a 1")), (1, 0));
     assert_eq!(system.dead_letter_counts().stopped, 1);
 }
 
@@ -183,4 +199,22 @@ async fn failure_while_stopping_does_not_wait_for_group_restart() {
     }
 
     system.shutdown().await.expect("clean shutdown");
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_temporary_member_with_queued_messages_does_not_delay_a_group_restart() {
+    let system = System::new("ending");
+    let harness = Harness::default();
+    let temporary = spec("b").restart(RestartType::Temporary);
+    let parent = spec("boss").strategy(one_for_all());
+    let parent = parent.child(spec("a")).child(temporary);
+    harness.spawn(&system, &parent).await;
+
+    harness.tell("a", Command::Fail);
+    harness.tell("b", Command::Fail);
+    harness.tell("b", Command::Log(1));
+
+    sleep(ms(20)).await;
+    assert_eq!(harness.count("a is up"), 2);
+    assert_failed(&harness.actor("b").terminated().await);
 }

@@ -31,14 +31,26 @@ async fn stop_drains_queued_messages_and_refuses_new_ones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn self_stop_drains_queued_messages() {
-    let system = System::new("ends");
-    let harness = Harness::default();
-    let a = harness.spawn(&system, &spec("a")).await;
-    harness.tell("a", Command::Finish);
-    harness.tell("a", Command::Log(1));
-    assert!(matches!(a.terminated().await, StopReason::Finished));
-    assert_eq!(harness.count("a 1"), 1);
+async fn self_stop_drops_the_queue_and_drain_handles_it() {
+    let [stop, drain]: [fn(&mut Context<TestActor>); 2] = [Context::stop, Context::drain];
+    for (end, handled, dropped) in [(stop, 0, 2), (drain, 2, 0)] {
+        let system = System::new("ends");
+        let harness = Harness::default();
+        let a = harness.spawn(&system, &spec("a")).await;
+        let end = exec_sync(move |ctx| {
+            end(ctx);
+            assert!(ctx.myself().is_stopped());
+            Ok(())
+        });
+        for command in [end, Command::Log(1), Command::Log(1)] {
+            harness.tell("a", command);
+        }
+
+        assert!(matches!(a.terminated().await, StopReason::Finished));
+        assert_eq!(harness.count("a 1"), handled);
+        assert_eq!(harness.count("a ends, finished"), 1);
+        assert_eq!(system.dead_letter_counts().stopped, dropped);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,15 +2,14 @@
 
 use std::future::Future;
 use std::pin::pin;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::task::{self, Wake, Waker};
 use std::time::Duration;
 
 use greenroom::Routing;
 use greenroom::prelude::*;
 use greenroom::supervision::{OnFailure, RestartType, Strategy};
-use greenroom_support::wait::block_until;
+use parking_lot::Mutex;
 
 use super::{Job, JobLog, worker_name};
 
@@ -100,9 +99,6 @@ async fn stopped_worker_is_removed_from_routing() {
     tokio::time::sleep(Duration::from_millis(1)).await;
     assert_eq!(pool.size(), 2, "a stopped worker should not be restarted");
     assert_ne!(worker_name(&pool, 7).await, before, "its keys should move");
-
-    pool.resize(3).await.expect("resize succeeds");
-    assert_eq!(pool.size(), 3);
 }
 
 #[tokio::test(start_paused = true)]
@@ -167,17 +163,81 @@ async fn restarted_pool_keeps_its_last_size() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn senders_wait_while_pool_restarts() {
+async fn pool_restart_keeps_the_queues_and_their_order() {
     let system = System::new("pools");
     let job_log = JobLog::default();
-    let pool = system.pool("pool", 2, job_log.factory());
-    let strategy = Strategy::one_for_one().on_failure(|_| OnFailure::Escalate);
-    let pool = pool.supervision(strategy).await.expect("pool starts");
-    pool.tell(Job::Fail(0)).await.expect("tell succeeds");
+    let pool = spawn_by_key(&system, &job_log).await;
 
-    while pool.workers().iter().any(|worker| !worker.is_stopped()) {
-        tokio::time::sleep(Duration::from_millis(1)).await;
+    // Each round restarts the pool, and the next one is sent during that restart.
+    for number in 0..10_u32 {
+        pool.try_tell(Job::Fail(number.into()))
+            .expect("tell succeeds");
+        for key in 0..8 {
+            pool.try_tell(Job::Record(key, number))
+                .expect("tell succeeds");
+        }
+        tokio::time::sleep(Duration::from_millis(5)).await;
     }
+
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    for key in 0..8 {
+        assert_eq!(job_log.by_key()[&key], Vec::from_iter(0..10), "key {key}");
+    }
+    assert_eq!(system.dead_letter_counts().total(), 10);
+}
+
+/// Spawns a pool that routes by key, and that restarts if one of its workers fails.
+async fn spawn_by_key(system: &System, job_log: &JobLog) -> Pool<Job> {
+    let strategy = Strategy::one_for_one().on_failure(|_| OnFailure::Escalate);
+    let pool = system.pool("pool", 4, job_log.factory());
+    let pool = pool
+        .routing(Routing::by_key(Job::key))
+        .supervision(strategy);
+    pool.await.expect("pool starts")
+}
+
+async fn owner_of(pool: &Pool<Job>, key: u64) -> ActorRef<Job> {
+    let name = worker_name(pool, key).await;
+    let mut workers = pool.workers().into_iter();
+    let owner = workers.find(|worker| worker.path().name() == name);
+    owner.expect("worker is in the pool")
+}
+
+#[tokio::test(start_paused = true)]
+async fn key_waits_for_its_stopping_worker_even_if_the_pool_restarts() {
+    for restarts in [false, true] {
+        let system = System::new("pools");
+        let job_log = JobLog::default();
+        let pool = spawn_by_key(&system, &job_log).await;
+        let owner = owner_of(&pool, 1).await;
+        for job in [Job::Work(1), Job::Work(1), Job::Record(1, 0)] {
+            pool.tell(job).await.expect("tell succeeds");
+        }
+        owner.stop();
+
+        if restarts {
+            let other = pool.workers().into_iter().find(|worker| *worker != owner);
+            other
+                .unwrap()
+                .try_tell(Job::Fail(0))
+                .expect("tell succeeds");
+        }
+
+        pool.tell(Job::Record(1, 1)).await.expect("the key moves");
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        assert_eq!(job_log.by_key()[&1], [0, 1], "restarts: {restarts}");
+        assert_eq!(job_log.workers_for_key(1).len(), 2);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn canceled_senders_stop_waiting_for_a_stopping_worker() {
+    let system = System::new("pools");
+    let job_log = JobLog::default();
+    let pool = spawn_by_key(&system, &job_log).await;
+    let owner = owner_of(&pool, 1).await;
+    pool.tell(Job::Work(1)).await.expect("tell succeeds");
+    owner.stop();
 
     let refused = pool.try_tell(Job::Record(1, 0));
     assert!(matches!(refused, Err(TrySendError::Full(_))), "{refused:?}");
@@ -202,13 +262,6 @@ async fn senders_wait_while_pool_restarts() {
         "cancelled sends should release their wakers"
     );
 
-    let (sent, response) = tokio::join!(pool.tell(Job::Record(1, 1)), worker_name(&pool, 2));
-    sent.expect("the pool has restarted");
-    assert!(response.starts_with("worker-"), "{response}");
-
-    tokio::time::sleep(Duration::from_millis(5)).await;
-    assert_eq!(job_log.by_key()[&1], [1]);
-
     // Once the pool has terminated, sends fail with `Stopped` instead of `Full`.
     pool.stop();
     pool.terminated().await;
@@ -217,44 +270,38 @@ async fn senders_wait_while_pool_restarts() {
         matches!(refused, Err(TrySendError::Stopped(_))),
         "{refused:?}"
     );
+    assert_eq!(job_log.count(), 0);
 }
 
-/// A waiting sender is woken for a new worker, which may terminate before the message is sent.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sender_keeps_waiting_if_pool_restarts_again_during_routing() {
+#[tokio::test(start_paused = true)]
+async fn sender_keeps_waiting_if_workers_stop_during_routing() {
     let system = System::new("pools");
     let job_log = JobLog::default();
 
-    let pool = Arc::new(OnceLock::<Pool<Job>>::new());
-    let failures_left = AtomicUsize::new(3);
-    let pool_cell = Arc::clone(&pool);
+    let to_stop = Arc::new(Mutex::new(Vec::<ActorRef<Job>>::new()));
+    let shared = Arc::clone(&to_stop);
     let key = move |job: &Job| {
-        let worker = pool_cell.get().and_then(|pool| pool.workers().pop());
-        let decrement = |remaining: usize| remaining.checked_sub(1);
-        if let Some(worker) = worker
-            && failures_left
-                .fetch_update(SeqCst, SeqCst, decrement)
-                .is_ok()
-        {
-            let _ = worker.try_tell(Job::Fail(0));
-            block_until("the worker stops", || worker.is_stopped());
+        if let Some(worker) = shared.lock().pop() {
+            worker.stop();
         }
-
         job.key()
     };
 
-    let strategy = Strategy::one_for_one().on_failure(|_| OnFailure::Escalate);
-    let started = system
-        .pool("pool", 1, job_log.factory())
-        .routing(Routing::by_key(key));
-    let started = started.supervision(strategy).await.expect("pool starts");
-    let pool = pool.get_or_init(|| started);
+    let pool = system.pool("pool", 4, job_log.factory());
+    let pool = pool
+        .routing(Routing::by_key(key))
+        .await
+        .expect("pool starts");
+    let owner = owner_of(&pool, 1).await;
+    let others = pool.workers().into_iter().filter(|worker| *worker != owner);
+    to_stop.lock().extend(others.take(2).chain([owner.clone()]));
+
     pool.tell(Job::Record(1, 1))
         .await
-        .expect("the send survives three pool restarts");
-
-    worker_name(pool, 1).await;
+        .expect("the send survives the stops");
+    worker_name(&pool, 1).await;
     assert_eq!(job_log.by_key()[&1], [1]);
+    assert!(owner.is_stopped());
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use greenroom::prelude::*;
 use greenroom::supervision::Strategy;
-use greenroom::{PoolError, Routing};
+use greenroom::{Autoscale, PoolError, Routing};
 
 use super::{Job, JobLog, worker_name};
 
@@ -81,10 +81,34 @@ async fn removed_worker_drains_its_mailbox() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn resize_moves_only_keys_of_added_or_removed_workers() {
+async fn pool_that_routes_by_key_refuses_to_change_its_size() {
     let system = System::new("pools");
     let job_log = JobLog::default();
-    let pool = system.pool("pool", 4, job_log.factory());
+    let by_key = |name| {
+        system
+            .pool(name, 4, job_log.factory())
+            .routing(Routing::by_key(Job::key))
+    };
+
+    let autoscaled = by_key("autoscaled").autoscale(Autoscale::new(1, 8)).await;
+    assert!(
+        matches!(autoscaled, Err(PoolError::Config(ref error)) if error.key() == "autoscale"),
+        "{autoscaled:?}"
+    );
+
+    let pool = by_key("fixed").await.expect("pool starts");
+    for workers in [3, 5] {
+        let resized = pool.resize(workers).await;
+        assert!(matches!(resized, Err(PoolError::Config(_))), "{resized:?}");
+        assert_eq!(pool.size(), 4);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn termination_of_a_worker_moves_only_its_keys() {
+    let system = System::new("pools");
+    let job_log = JobLog::default();
+    let pool = system.pool("pool", 5, job_log.factory());
     let pool = pool
         .routing(Routing::by_key(Job::key))
         .await
@@ -95,27 +119,18 @@ async fn resize_moves_only_keys_of_added_or_removed_workers() {
         before.push(worker_name(&pool, key).await);
     }
 
-    pool.resize(5).await.expect("resize succeeds");
+    pool.workers()[2].stop();
     let mut moved = 0;
     for (key, old) in (0..100).zip(&before) {
         let new = worker_name(&pool, key).await;
-        assert!(
-            new == *old || new == "worker-4",
-            "{key} moved from {old} to {new}"
-        );
-
+        assert_eq!(new != *old, old == "worker-2", "{key}: {old}, then {new}");
         moved += usize::from(new != *old);
     }
 
     assert!(
         (1..50).contains(&moved),
-        "the new worker should get a fair share, got {moved} keys"
+        "the worker should have had a fair share, got {moved} keys"
     );
-
-    pool.resize(4).await.expect("resize succeeds");
-    for (key, old) in (0..100).zip(&before) {
-        assert_eq!(worker_name(&pool, key).await, *old);
-    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -16,6 +16,12 @@ async fn slow_pool(strategy: Strategy, size: usize) -> (System, Pool<Command>) {
     (system, pool)
 }
 
+/// Returns the number of restarts of the root, the pool and each worker.
+fn restart_counts(system: &System) -> Vec<u32> {
+    let actors = system.inspect().actors;
+    actors.iter().map(|actor| actor.restarts).collect()
+}
+
 #[tokio::test(start_paused = true)]
 async fn shutdown_stops_workers_concurrently_under_every_strategy() {
     for strategy in [
@@ -34,13 +40,12 @@ async fn shutdown_stops_workers_concurrently_under_every_strategy() {
 #[tokio::test(start_paused = true)]
 async fn pool_restart_stops_workers_concurrently() {
     let strategy = one_for_one().on_failure(|_| OnFailure::Escalate);
-    let (_system, pool) = slow_pool(strategy, 32).await;
+    let (system, pool) = slow_pool(strategy, 32).await;
     let old_workers = pool.workers();
     pool.tell(Command::Fail).await.expect("tell succeeds");
     sleep(ms(1_100)).await;
-    assert!(old_workers.iter().all(ActorRef::is_stopped));
-    assert!(!pool.workers().iter().any(ActorRef::is_stopped));
-    assert_eq!(pool.size(), 32);
+    assert_eq!(pool.workers(), old_workers);
+    assert_eq!(restart_counts(&system)[1..], [1; 1 + 32]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -87,7 +92,7 @@ async fn shrinking_stops_workers_concurrently() {
 /// A burst of failures restarts the pool while a steady load continues.
 #[tokio::test(start_paused = true)]
 async fn pool_serves_a_steady_load_again_after_it_has_restarted() {
-    let (_system, pool) = slow_pool(one_for_one().intensity(1, secs(30)), 8).await;
+    let (system, pool) = slow_pool(one_for_one().intensity(1, secs(30)), 8).await;
     let poisoned = pool.workers().remove(0);
     for _ in 0..2 {
         poisoned.try_tell(Command::Panic).expect("tell succeeds");
@@ -99,8 +104,8 @@ async fn pool_serves_a_steady_load_again_after_it_has_restarted() {
         sleep(ms(10)).await;
     }
 
-    assert!(poisoned.is_stopped(), "the pool should have restarted");
-    assert!(failed <= 1, "only an ask at the failed worker may fail");
+    assert_eq!(restart_counts(&system)[1], 1, "the pool should restart");
+    assert_eq!(failed, 0);
     assert_eq!(pool.size(), 8);
 }
 

@@ -92,10 +92,7 @@ impl Driver {
     /// Shuts the system down, waits for in-flight sends and verifies the outcome of every message.
     pub(crate) async fn finish(mut self, timeout: Duration) {
         self.assert_all_respond().await;
-        let shutdown = tokio::time::timeout(timeout, self.system.shutdown()).await;
-        shutdown
-            .expect("shutdown does not hang")
-            .expect("clean shutdown");
+        self.shutdown(timeout).await;
 
         let drain = async { while self.in_flight.join_next().await.is_some() {} };
         tokio::time::timeout(timeout, drain)
@@ -116,6 +113,30 @@ impl Driver {
                 "the run should cover {kind:?}: {outcomes:?}"
             );
         }
+    }
+
+    /// Shuts down the idle actors. They lose only their stashes, and their hooks may fail.
+    async fn shutdown(&mut self, timeout: Duration) {
+        let dropped_before = self.system.dead_letter_counts().stopped;
+        let shutdown = tokio::time::timeout(timeout, self.system.shutdown()).await;
+        let Err(error) = shutdown.expect("shutdown does not hang") else {
+            return;
+        };
+
+        assert!(error.failure.is_none() && !error.timed_out, "{error}");
+        assert!(error.abandoned.is_empty(), "{error}");
+        for lost in &error.lost_work {
+            assert_eq!(
+                (lost.failed_messages, lost.canceled_tasks),
+                (0, 0),
+                "{lost}"
+            );
+        }
+
+        // A stashed ask whose caller has left is a dead letter, but no lost work.
+        let dropped = self.system.dead_letter_counts().stopped - dropped_before;
+        let reported = error.lost_work.iter().map(|lost| lost.dropped_messages);
+        assert!(reported.sum::<u64>() <= dropped, "{error}");
     }
 
     /// Asserts that every running actor replies once failures have ceased.

@@ -80,7 +80,7 @@ async fn backoff_delay_does_not_count_as_healthy_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stop_and_kill_interrupt_backoff() {
+async fn stop_shortens_and_kill_interrupts_backoff() {
     for kill in [false, true] {
         let (system, harness) = setup_exponential(secs(20)).await;
         harness.tell("a", Command::Fail);
@@ -96,16 +96,16 @@ async fn stop_and_kill_interrupt_backoff() {
         }
 
         let reason = a.terminated().await;
-        assert!(start.elapsed() < ms(10));
-
         if kill {
             assert!(matches!(reason, StopReason::Killed), "{reason}");
+            assert!(start.elapsed() < ms(10));
         } else {
-            assert!(matches!(reason, StopReason::Failed(_)), "{reason}");
+            assert!(matches!(reason, StopReason::Stopped), "{reason}");
+            assert!((ms(100)..ms(110)).contains(&start.elapsed()));
         }
 
-        assert_eq!(system.dead_letter_counts().stopped, 1);
-        assert_eq!(harness.count("a starts"), 1);
+        assert_eq!(system.dead_letter_counts().stopped, u64::from(kill));
+        assert_eq!(harness.count("a starts"), 1 + usize::from(!kill));
     }
 }
 

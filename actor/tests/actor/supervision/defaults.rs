@@ -105,6 +105,12 @@ impl Uplink {
     }
 }
 
+/// Returns a system whose top level has a restart limit, like any other supervisor.
+fn system_with_default_intensity() -> System {
+    let system = System::builder("defaults");
+    system.supervision(Strategy::one_for_one()).build()
+}
+
 async fn spawn_uplink(system: &System, delay: Duration) -> (ActorRef<UplinkMsg>, Arc<AtomicBool>) {
     let is_broken = Arc::<AtomicBool>::default();
     let shared = Arc::clone(&is_broken);
@@ -118,7 +124,7 @@ async fn spawn_uplink(system: &System, delay: Duration) -> (ActorRef<UplinkMsg>,
 #[tokio::test(start_paused = true)]
 async fn child_that_cannot_restart_escalates_however_slowly_it_fails() {
     for delay in [0, 6, 100].map(secs) {
-        let system = System::new("defaults");
+        let system = system_with_default_intensity();
         let (uplink, is_broken) = spawn_uplink(&system, delay).await;
         is_broken.store(true, Ordering::Relaxed);
         uplink.fail().await.unwrap();
@@ -132,7 +138,7 @@ async fn child_that_cannot_restart_escalates_however_slowly_it_fails() {
 
 #[tokio::test(start_paused = true)]
 async fn occasional_failures_to_reactivate_do_not_add_up() {
-    let system = System::new("defaults");
+    let system = system_with_default_intensity();
     let (uplink, is_broken) = spawn_uplink(&system, secs(1)).await;
     uplink.unload().await.unwrap();
 

@@ -23,7 +23,9 @@ impl Drop for LockProbe {
         let system = self.system.clone();
         let (sender, receiver) = mpsc::channel();
         std::thread::spawn(move || {
-            let _ = sender.send(system.inspect().actors.len());
+            // A snapshot shares the failures, so it must be gone before the runtime continues.
+            let count = system.inspect().actors.len();
+            let _ = sender.send(count);
         });
 
         // The timeout elapses only if a lock is held, which fails the test.

@@ -13,3 +13,4 @@ mod order;
 mod random_trees;
 mod restart_types;
 mod signals;
+mod top_level;

@@ -182,35 +182,35 @@ async fn adapter_forwards_asks_and_their_errors() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ask_returns_stopped_when_its_conversion_stops_the_actor() {
+async fn ask_returns_stopped_when_its_conversion_kills_the_actor() {
     let (system, actor) = spawn_recorder(Overflow::Wait).await;
     let owner = system
-        .spawn("front", move || StoppingAdapter(actor.clone()))
+        .spawn("front", move || KillingAdapter(actor.clone()))
         .await
         .unwrap();
-    let adapter = owner.ask(StoppingAdapterMsg::Adapter).await.unwrap();
+    let adapter = owner.ask(KillingAdapterMsg::Adapter).await.unwrap();
     let response = adapter.ask(|reply| reply).await;
     assert!(matches!(response, Err(AskError::Stopped)), "{response:?}");
     assert_eq!(system.dead_letter_counts().lost, 1);
 }
 
-/// Creates an adapter whose conversion stops the actor.
-struct StoppingAdapter(#[expect(dead_code, reason = "only holds the reference")] ActorRef<Msg>);
+/// Creates an adapter whose conversion kills the actor. A stop would honor the reserved slot.
+struct KillingAdapter(#[expect(dead_code, reason = "only holds the reference")] ActorRef<Msg>);
 
-enum StoppingAdapterMsg {
+enum KillingAdapterMsg {
     Adapter(Reply<ActorRef<Reply<u32>>>),
     Unhandled(#[expect(dead_code, reason = "never handled")] Reply<u32>),
 }
 
-impl Actor for StoppingAdapter {
-    type Msg = StoppingAdapterMsg;
+impl Actor for KillingAdapter {
+    type Msg = KillingAdapterMsg;
 
-    async fn handle(&mut self, msg: StoppingAdapterMsg, ctx: &mut Context<Self>) -> ActorResult {
-        if let StoppingAdapterMsg::Adapter(reply) = msg {
+    async fn handle(&mut self, msg: KillingAdapterMsg, ctx: &mut Context<Self>) -> ActorResult {
+        if let KillingAdapterMsg::Adapter(reply) = msg {
             let myself = ctx.myself();
             reply.send(ctx.adapt(move |inner| {
-                myself.stop();
-                StoppingAdapterMsg::Unhandled(inner)
+                myself.kill();
+                KillingAdapterMsg::Unhandled(inner)
             })?);
         }
         Ok(())

@@ -289,6 +289,8 @@ impl Actor for Member {
         // Neither failure reaches the supervisor, so the model is not told.
         let outcome = self.world.lock().rng.below(8);
         match outcome {
+            // The final shutdown, which follows the check of the last events, must be clean.
+            _ if self.world.lock().actors.is_empty() => Ok(()),
             0 => Err(Failure::message(failure_text(self.id))),
             1 => resume_unwind(Box::new(failure_text(self.id))),
             _ => Ok(()),
