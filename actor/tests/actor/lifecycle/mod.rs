@@ -13,6 +13,7 @@ mod hooks;
 mod insiders;
 mod leaks;
 mod names;
+mod random_shutdowns;
 mod shutdown;
 mod spawn;
 mod stop_vs_restart;
