@@ -33,7 +33,7 @@ async fn send(mailbox: &Mailbox<Message>, sender: u8, count: u8) -> u8 {
         }
 
         let mut reservation = Reservation::Idle;
-        let reserved = poll_fn(|cx| mailbox.poll_reserve(&mut reservation, cx)).await;
+        let reserved = poll_fn(|cx| mailbox.poll_reserve(&mut reservation, cx, &|| false)).await;
         let pushed = reserved.is_ok()
             && mailbox
                 .push_reserved(&mut reservation, refused.envelope)
@@ -200,6 +200,26 @@ fn loom_close_wakes_all_waiters_and_rejects_later_pushes() {
 }
 
 #[test]
+fn loom_close_if_empty_either_refuses_an_insider_or_sees_its_message() {
+    check_model(4, |mailbox| {
+        mailbox.start_draining();
+        let insider = {
+            let mailbox = Arc::clone(&mailbox);
+            thread::spawn(move || mailbox.push_from_insider(Envelope::new((0, 0))).is_ok())
+        };
+
+        let is_closed = mailbox.close_if_empty();
+        let is_accepted = insider.join().unwrap();
+        assert_ne!(is_closed, is_accepted);
+
+        if is_accepted {
+            assert_eq!(block_on(receive(&mailbox, 1)), [(0, 0)]);
+            assert!(mailbox.close_if_empty());
+        }
+    });
+}
+
+#[test]
 fn loom_cancelled_reservation_passes_its_slot_on() {
     check_model(1, |mailbox| {
         assert!(mailbox.push(Envelope::new((9, 0))).is_ok());
@@ -209,7 +229,7 @@ fn loom_cancelled_reservation_passes_its_slot_on() {
             thread::spawn(move || {
                 let mut reservation = Reservation::Idle;
                 block_on(poll_fn(|cx| {
-                    let _ = mailbox.poll_reserve(&mut reservation, cx);
+                    let _ = mailbox.poll_reserve(&mut reservation, cx, &|| false);
                     Poll::Ready(())
                 }));
                 mailbox.release(&mut reservation);

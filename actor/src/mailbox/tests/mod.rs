@@ -34,7 +34,7 @@ fn mailbox<M>(configure: impl FnOnce(MailboxConfig<M>) -> MailboxConfig<M>) -> M
 fn message_signal<M>(message: M) -> QueuedSignal<M> {
     QueuedSignal {
         payload: SignalPayload::Message(message),
-        superseded: Arc::default(),
+        superseded: None,
     }
 }
 
@@ -151,7 +151,7 @@ fn reserve<M>(
     reservation: &mut Reservation,
     waker: &Waker,
 ) -> Poll<Result<(), RefusalReason>> {
-    mailbox.poll_reserve(reservation, &mut Context::from_waker(waker))
+    mailbox.poll_reserve(reservation, &mut Context::from_waker(waker), &|| false)
 }
 
 /// A waker that counts its wakeups.

@@ -1,6 +1,7 @@
 //! A reference model of the mailbox, built on plain vectors.
 
 use super::super::Overflow;
+use super::super::admission::Gate;
 use super::*;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,6 +21,12 @@ pub(super) struct ModelConfig {
     pub(super) max_bytes: Option<usize>,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sender {
+    Insider,
+    Outsider,
+}
+
 /// A deliberately naive model of a mailbox's lanes, signals and reservations.
 pub(super) struct Model {
     pub(super) config: ModelConfig,
@@ -30,7 +37,7 @@ pub(super) struct Model {
     /// The IDs of the reservations that hold a slot. The others are in `waiting`, in order.
     pub(super) granted: Vec<usize>,
     pub(super) waiting: Vec<usize>,
-    pub(super) closed: bool,
+    pub(super) gate: Gate,
     pub(super) mean_message_size: usize,
 }
 
@@ -57,7 +64,7 @@ impl Model {
             signals: Vec::new(),
             granted: Vec::new(),
             waiting: Vec::new(),
-            closed: false,
+            gate: Gate::Open,
             mean_message_size: 0,
         }
     }
@@ -136,8 +143,27 @@ impl Model {
         (!displaced.is_empty()).then_some((displaced, EvictionReason::Displaced))
     }
 
-    pub(super) fn push(&mut self, item: Item) -> Result<Eviction, (Item, RefusalReason)> {
-        if self.closed {
+    pub(super) fn start_draining(&mut self) {
+        if self.gate == Gate::Open {
+            self.gate = Gate::Draining;
+        }
+    }
+
+    pub(super) fn close(&mut self) {
+        self.gate = Gate::Closed;
+        self.waiting.clear();
+    }
+
+    pub(super) fn refuses(&self, sender: Sender) -> bool {
+        self.gate == Gate::Closed || (self.gate == Gate::Draining && sender == Sender::Outsider)
+    }
+
+    pub(super) fn push(
+        &mut self,
+        item: Item,
+        sender: Sender,
+    ) -> Result<Eviction, (Item, RefusalReason)> {
+        if self.refuses(sender) {
             return Err((item, RefusalReason::Stopped));
         }
 
@@ -164,8 +190,12 @@ impl Model {
         }
     }
 
-    pub(super) fn reserve(&mut self, reservation_id: usize) -> Poll<Result<(), RefusalReason>> {
-        if self.closed {
+    pub(super) fn reserve(
+        &mut self,
+        reservation_id: usize,
+        sender: Sender,
+    ) -> Poll<Result<(), RefusalReason>> {
+        if self.refuses(sender) {
             return Poll::Ready(Err(RefusalReason::Stopped));
         }
 

@@ -14,7 +14,11 @@ fn try_reserve(
     mailbox: &Mailbox<u32>,
     reservation: &mut Reservation,
 ) -> Poll<Result<(), RefusalReason>> {
-    mailbox.poll_reserve(reservation, &mut Context::from_waker(Waker::noop()))
+    mailbox.poll_reserve(
+        reservation,
+        &mut Context::from_waker(Waker::noop()),
+        &|| false,
+    )
 }
 
 #[test]

@@ -4,13 +4,14 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 
 use super::super::Overflow;
-use super::model::{Item, Model, ModelConfig, to_eviction, weights};
+use super::super::admission::Gate;
+use super::model::{Item, Model, ModelConfig, Sender, to_eviction, weights};
 use super::*;
 
 #[derive(Debug, Clone)]
 enum Op {
-    Push(usize, Option<u64>, usize),
-    Reserve,
+    Push(Sender, usize, Option<u64>, usize),
+    Reserve(Sender),
     /// Polls a reservation. Here and below, the first field counts back from the latest one.
     Poll(usize),
     PushReserved(usize, usize, Option<u64>, usize),
@@ -18,6 +19,8 @@ enum Op {
     Recv,
     PushSignal,
     Close,
+    StartDraining,
+    CloseIfEmpty,
     /// What a sender does if it finds the lock contended.
     OpenSideQueue,
 }
@@ -27,6 +30,8 @@ struct Harness {
     mailbox: Mailbox<Item>,
     model: Model,
     reservations: Vec<Reservation>,
+    /// The sender of each reservation.
+    senders: Vec<Sender>,
 }
 
 impl Harness {
@@ -59,30 +64,40 @@ impl Harness {
             mailbox,
             model: Model::new(config),
             reservations: Vec::new(),
+            senders: Vec::new(),
         }
     }
 
-    fn push(&mut self, item: Item) {
-        let pushed = match self.mailbox.push(Envelope::new(item.clone())) {
+    fn push(&mut self, item: Item, sender: Sender) {
+        let envelope = Envelope::new(item.clone());
+        let pushed = match sender {
+            Sender::Insider => self.mailbox.push_from_insider(envelope),
+            Sender::Outsider => self.mailbox.push(envelope),
+        };
+        let pushed = match pushed {
             Ok(evicted) => Ok(to_eviction(evicted)),
             Err(refused) => Err((refused.envelope.message, refused.reason)),
         };
-        assert_eq!(pushed, self.model.push(item));
+        assert_eq!(pushed, self.model.push(item, sender));
 
         self.model.grant();
     }
 
-    fn reserve(&mut self) {
+    fn reserve(&mut self, sender: Sender) {
         let reservation_id = self.reservations.len();
         self.reservations.push(Reservation::Idle);
+        self.senders.push(sender);
         let polled = self.poll_mailbox(reservation_id);
-        assert_eq!(polled, self.model.reserve(reservation_id));
+        assert_eq!(polled, self.model.reserve(reservation_id, sender));
     }
 
     fn poll_mailbox(&mut self, reservation_id: usize) -> Poll<Result<(), RefusalReason>> {
         let mut cx = Context::from_waker(Waker::noop());
+        let is_insider = self.senders[reservation_id] == Sender::Insider;
         self.mailbox
-            .poll_reserve(&mut self.reservations[reservation_id], &mut cx)
+            .poll_reserve(&mut self.reservations[reservation_id], &mut cx, &|| {
+                is_insider
+            })
     }
 
     fn poll(&mut self, reservation_id: usize) {
@@ -90,7 +105,7 @@ impl Harness {
             return;
         }
 
-        let expected = if self.model.closed {
+        let expected = if self.model.refuses(self.senders[reservation_id]) {
             self.model.release(reservation_id);
             Poll::Ready(Err(RefusalReason::Stopped))
         } else if self.model.granted.contains(&reservation_id) {
@@ -99,6 +114,9 @@ impl Harness {
             Poll::Pending
         };
         assert_eq!(self.poll_mailbox(reservation_id), expected);
+
+        // A refused outsider leaves its slot to an insider.
+        self.model.grant();
     }
 
     fn push_reserved(&mut self, reservation_id: usize, item: Item) {
@@ -119,8 +137,8 @@ impl Harness {
         self.model.release(reservation_id);
 
         let expected = if !has_slot {
-            self.model.push(item)
-        } else if self.model.closed {
+            self.model.push(item, Sender::Outsider)
+        } else if self.model.gate == Gate::Closed {
             Err((item, RefusalReason::Stopped))
         } else if let Some(replaced) = self.model.replace(&item) {
             Ok(Some((vec![replaced], EvictionReason::Coalesced)))
@@ -212,15 +230,29 @@ impl Harness {
 
     fn close(&mut self) {
         self.mailbox.close();
-        self.model.closed = true;
-        self.model.waiting.clear();
+        self.model.close();
+    }
+
+    fn start_draining(&mut self) {
+        self.mailbox.start_draining();
+        self.model.start_draining();
+    }
+
+    fn close_if_empty(&mut self) {
+        let is_empty = self.model.len() == 0 && self.model.signals.is_empty();
+        assert_eq!(self.mailbox.close_if_empty(), is_empty);
+
+        self.model.start_draining();
+        if is_empty {
+            self.model.close();
+        }
     }
 
     fn assert_invariants(&self) {
         let state = self.mailbox.state.lock();
         let queued = state.queue.len();
         let reserved = state.admission.reserved as usize;
-        if self.mailbox.side_queue().is_some() && !self.model.closed {
+        if self.mailbox.side_queue().is_some() && self.model.gate == Gate::Open {
             assert_eq!(queued + reserved, self.model.config.capacity);
         } else {
             assert_eq!(
@@ -284,9 +316,10 @@ fn fifo_config() -> impl Strategy<Value = ModelConfig> {
 
 fn op() -> impl Strategy<Value = Op> {
     let key = || prop_oneof![Just(None), (0..3u64).prop_map(Some)];
+    let sender = || prop_oneof![2 => Just(Sender::Outsider), 1 => Just(Sender::Insider)];
     prop_oneof![
-        8 => (0..3usize, key(), 0..9usize).prop_map(|(l, k, b)| Op::Push(l, k, b)),
-        3 => Just(Op::Reserve),
+        8 => (sender(), 0..3usize, key(), 0..9usize).prop_map(|(s, l, k, b)| Op::Push(s, l, k, b)),
+        3 => sender().prop_map(Op::Reserve),
         3 => (0..20usize).prop_map(Op::Poll),
         4 => (0..20usize, 0..3usize, key(), 0..9usize)
             .prop_map(|(c, l, k, b)| Op::PushReserved(c, l, k, b)),
@@ -299,14 +332,21 @@ fn op() -> impl Strategy<Value = Op> {
 fn ops() -> impl Strategy<Value = Vec<Op>> {
     let ops = || proptest::collection::vec(op(), 0..120);
     let side_queue_at = proptest::option::of(any::<Index>());
-    let parts = (ops(), side_queue_at, proptest::bool::weighted(0.3), ops());
-    parts.prop_map(|(mut ops, side_queue_at, close, after)| {
+    let stop = prop_oneof![
+        Just(Op::Close),
+        Just(Op::StartDraining),
+        Just(Op::CloseIfEmpty)
+    ];
+    let stops = proptest::collection::vec((stop, any::<Index>()), 0..3);
+
+    let parts = (ops(), side_queue_at, stops, ops());
+    parts.prop_map(|(mut ops, side_queue_at, stops, mut after)| {
         if let Some(at) = side_queue_at {
             ops.insert(at.index(ops.len() + 1), Op::OpenSideQueue);
         }
 
-        if close {
-            ops.push(Op::Close);
+        for (stop, at) in stops {
+            after.insert(at.index(after.len() + 1), stop);
         }
 
         ops.extend(after);
@@ -329,8 +369,8 @@ fn run(config: ModelConfig, ops: Vec<Op>) {
         // Prefer recent reservations, because most older ones are already finished.
         let reservation_id = |back: usize| harness.reservations.len().checked_sub(back + 1);
         match op {
-            Op::Push(lane, key, bytes) => harness.push(item(lane, key, bytes)),
-            Op::Reserve => harness.reserve(),
+            Op::Push(sender, lane, key, bytes) => harness.push(item(lane, key, bytes), sender),
+            Op::Reserve(sender) => harness.reserve(sender),
             Op::Poll(back) => reservation_id(back)
                 .into_iter()
                 .for_each(|reservation_id| harness.poll(reservation_id)),
@@ -345,6 +385,8 @@ fn run(config: ModelConfig, ops: Vec<Op>) {
             Op::Recv => harness.recv(&mut batch),
             Op::PushSignal => harness.push_signal(number),
             Op::Close => harness.close(),
+            Op::StartDraining => harness.start_draining(),
+            Op::CloseIfEmpty => harness.close_if_empty(),
             Op::OpenSideQueue => harness.mailbox.open_side_queue(),
         }
 

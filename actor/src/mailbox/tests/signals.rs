@@ -9,7 +9,7 @@ fn recv_all(consumer: &mut Consumer<'_, u32>) -> Vec<u32> {
     loop {
         match consumer.recv() {
             Err(SignalPayload::Message(number)) => received.push(number),
-            Err(SignalPayload::Terminated(_)) => panic!("unexpected `Terminated` signal"),
+            Err(_) => panic!("expected a signal with a message"),
             Ok(messages) if messages.is_empty() => return received,
             Ok(messages) => received.extend(messages),
         }
