@@ -129,21 +129,21 @@ impl Admission {
         Wakers(self.waiters.as_deref_mut().map(Waiters::detach_wakers))
     }
 
-    /// Tries to reserve mailbox capacity for one message. Both the returned waker and the one left
-    /// in `waker` must be dropped after the mailbox's lock is released.
+    /// Tries to reserve mailbox capacity for one message. The waker that is left in `waker` must be
+    /// dropped after the mailbox's lock is released. A sender that the gate refuses keeps its
+    /// `reservation`, which the caller must release.
     pub(super) fn poll_reserve(
         &mut self,
         queue: Occupancy<'_>,
         reservation: &mut Reservation,
         waker: &mut Waker,
         is_insider: IsInsider<'_>,
-    ) -> (Poll<Result<(), RefusalReason>>, Option<Waker>) {
+    ) -> Poll<Result<(), RefusalReason>> {
         if !self.gate.admits(is_insider) {
-            let old_waker = self.cancel_reservation(reservation);
-            return (Poll::Ready(Err(RefusalReason::Stopped)), old_waker);
+            return Poll::Ready(Err(RefusalReason::Stopped));
         }
 
-        let poll = match *reservation {
+        match *reservation {
             Reservation::Granted => Poll::Ready(Ok(())),
             Reservation::Idle | Reservation::AlwaysWait => match self.reserve(queue, reservation) {
                 Poll::Pending => self.enqueue_waiter(reservation, waker),
@@ -160,9 +160,7 @@ impl Admission {
                     Poll::Pending
                 }
             }
-        };
-
-        (poll, None)
+        }
     }
 
     /// Applies the overflow policy to a sender that has passed the gate and is not waiting yet. Is

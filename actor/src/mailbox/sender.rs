@@ -264,14 +264,19 @@ impl<M> Mailbox<M> {
 
         // Wakers may run user code, so they are cloned and dropped outside the lock.
         let mut waker = cx.waker().clone();
-        let (poll, old_waker) = {
+        let poll = {
             let state = &mut *self.lock_for_slot();
             let queue = state.queue.occupancy();
             state
                 .admission
                 .poll_reserve(queue, reservation, &mut waker, is_insider)
         };
-        drop((waker, old_waker));
+        drop(waker);
+
+        // A refused outsider may hold a slot that an insider is waiting for.
+        if poll == Poll::Ready(Err(RefusalReason::Stopped)) {
+            self.release(reservation);
+        }
 
         poll
     }

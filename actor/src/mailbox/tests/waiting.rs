@@ -168,3 +168,25 @@ fn refused_reserved_push_frees_its_slot() {
     assert_eq!(reservation, Reservation::Idle);
     assert_eq!(next.wakeups.count(), 1);
 }
+
+#[test]
+fn refused_outsider_passes_its_slot_to_a_waiting_insider() {
+    let mailbox = mailbox(|config| config.capacity(1));
+    let (wakeups, waker) = WakeCounter::new();
+    let mut insider = Reservation::Idle;
+    let mut poll_insider =
+        || mailbox.poll_reserve(&mut insider, &mut Context::from_waker(&waker), &|| true);
+
+    push_ok(&mailbox, 0);
+    let mut outsider = Reservation::Idle;
+    assert!(reserve(&mailbox, &mut outsider, Waker::noop()).is_pending());
+    mailbox.start_draining();
+    assert!(poll_insider().is_pending());
+
+    assert_eq!(Consumer::new(&mailbox).take(), [0]);
+    let refused = reserve(&mailbox, &mut outsider, Waker::noop());
+    assert_eq!(refused, Poll::Ready(Err(RefusalReason::Stopped)));
+
+    assert_eq!(wakeups.count(), 1);
+    assert_eq!(poll_insider(), Poll::Ready(Ok(())));
+}
