@@ -25,6 +25,11 @@ impl AfterQueued {
         Some(flag)
     }
 
+    /// Returns whether a message is on its way.
+    pub(super) fn is_any_queued(&self) -> bool {
+        self.0.iter().any(|(_, flag)| Arc::strong_count(flag) > 1)
+    }
+
     pub(super) fn cancel_all(&mut self) {
         for (_, flag) in std::mem::take(&mut self.0) {
             flag.store(true, Ordering::Release);
@@ -38,7 +43,8 @@ impl<A: Actor> Context<A> {
     ///
     /// Call it after each addition to a batch. A burst is then flushed once, at its end, and a
     /// single message is flushed at once. The message uses no mailbox capacity, and a graceful stop
-    /// handles it. A restart cancels it.
+    /// handles it. A restart cancels it. Up to 256 ready items of
+    /// [streams](Self::attach_stream) count as a burst too.
     ///
     /// # Examples
     ///

@@ -26,7 +26,7 @@ use super::timers::Timers;
 use super::watches::Watches;
 use crate::id::ActorPath;
 use crate::mailbox::{Batch, Envelope, QueuedSignal, SignalPayload};
-use crate::refs::{ActorRef, Adapter, AnyActor, Branch, Watcher, WatcherId};
+use crate::refs::{ActorRef, Adapter, AnyActor, Branch, InternalRef, Watcher, WatcherId};
 use crate::signal::{Signal, StopReason, Terminated};
 use crate::supervision::RestartType;
 use crate::tree::{ActorCell, flag};
@@ -53,7 +53,8 @@ pub(crate) enum Passivation {
 
 /// An actor's handle to itself and to the runtime, passed to every hook.
 ///
-/// - Identity and lifecycle: [`myself`](Self::myself), [`path`](Self::path),
+/// - Identity and lifecycle: [`myself`](Self::myself), [`internal_ref`](Self::internal_ref),
+///   [`path`](Self::path),
 ///   [`system`](Self::system), [`stop`](Self::stop), [`drain`](Self::drain),
 ///   [`passivate`](Self::passivate), [`adapt`](Self::adapt).
 /// - Children: [`spawn`](Self::spawn), [`spawn_blocking_actor`](Self::spawn_blocking_actor),
@@ -216,6 +217,27 @@ impl<A: Actor> Context<A> {
     #[must_use]
     pub fn myself(&self) -> ActorRef<A::Msg> {
         Arc::clone(&self.cell).into_ref()
+    }
+
+    /// Returns a reference to this actor that it still accepts messages from during a
+    /// [graceful stop](ActorRef::stop). Give it to code that does a part of this actor's work on
+    /// tasks or threads of its own, such as a library that calls back from `tokio::spawn`.
+    ///
+    /// The reference does not delay the stop. Await that work with
+    /// [`pipe_to_self`](Self::pipe_to_self).
+    ///
+    /// ```
+    /// # use greenroom::prelude::*;
+    /// # enum Msg { Progress(u8), Done }
+    /// # async fn convert(progress: ActorRef<Msg>) {}
+    /// # fn demo<A: Actor<Msg = Msg>>(ctx: &mut Context<A>) -> ActorResult {
+    /// let conversion = tokio::spawn(convert(ctx.internal_ref()));
+    /// ctx.pipe_to_self(conversion, |_| Msg::Done)?;
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn internal_ref(&self) -> ActorRef<A::Msg> {
+        ActorRef::new(Arc::new(InternalRef(Arc::clone(self.myself().inner()))))
     }
 
     /// Returns the number of messages that wait behind the current one, without stashed ones. It

@@ -22,6 +22,9 @@ use crate::mailbox::{Attachment, Envelope};
 use crate::refs::current_actor;
 use crate::tree::flag;
 
+/// The most items that go before a message of `after_queued`. It equals a batch of the mailbox.
+const MAX_ITEMS_PER_FLUSH: u32 = 256;
+
 /// An event from a stream that was attached with [`Context::attach_stream`].
 #[derive(Debug)]
 #[non_exhaustive]
@@ -40,7 +43,8 @@ pub(crate) struct Streams<M> {
     merged: Box<dyn Merge<M>>,
     /// Keeps an item that the actor stashes from reaching a later instance.
     tag: Arc<dyn Attachment>,
-    is_mailbox_next: bool,
+    /// The number of items since the mailbox last had its turn.
+    items_in_a_row: u32,
 }
 
 trait Merge<M>: Stream<Item = M> + Send + Unpin {
@@ -135,7 +139,7 @@ impl<A: Actor> Context<A> {
         let streams = self.extras_mut().streams.get_or_insert_with(|| Streams {
             merged: Box::new(SelectAll::<BoxStream<'static, A::Msg>>::new()),
             tag: Arc::new(InstanceTag(instance)),
-            is_mailbox_next: false,
+            items_in_a_row: 0,
         });
         streams.merged.add(messages.boxed());
 
@@ -148,18 +152,19 @@ impl<A: Actor> Context<A> {
             self.drop_streams();
         }
 
+        let is_mailbox_next = self.is_mailbox_next();
         let slot = &mut self.extras.as_mut()?.streams;
         let streams = slot.as_mut()?;
 
-        let is_mailbox_next = std::mem::take(&mut streams.is_mailbox_next);
-        if is_mailbox_next && (self.batch.len() > 0 || !self.cell.mailbox.is_empty()) {
+        if is_mailbox_next {
+            streams.items_in_a_row = 0;
             return None;
         }
 
         // The actor can handle messages while a stream waits, so the stream's asks are not its own.
         match current_actor::enter(&mut None, || streams.merged.poll_next_unpin(cx)) {
             Poll::Ready(Some(message)) => {
-                streams.is_mailbox_next = true;
+                streams.items_in_a_row = streams.items_in_a_row.saturating_add(1);
                 Some(Envelope {
                     message,
                     attachment: Some(Arc::clone(&streams.tag)),
@@ -169,7 +174,28 @@ impl<A: Actor> Context<A> {
                 *slot = None;
                 None
             }
-            Poll::Pending => None,
+            Poll::Pending => {
+                streams.items_in_a_row = 0;
+                None
+            }
+        }
+    }
+
+    fn is_mailbox_next(&self) -> bool {
+        let Some(extras) = &self.extras else {
+            return false;
+        };
+
+        match extras
+            .streams
+            .as_ref()
+            .map_or(0, |streams| streams.items_in_a_row)
+        {
+            0 => false,
+            _ if self.mailbox_len() > 0 => true,
+            // A flush waits for the items that are ready, as it does for queued messages.
+            ..MAX_ITEMS_PER_FLUSH if extras.after_queued.is_any_queued() => false,
+            _ => !self.cell.mailbox.is_empty(),
         }
     }
 

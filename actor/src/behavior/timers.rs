@@ -99,7 +99,7 @@ impl<M> Timers<M> {
         self.schedule.firing.is_some()
     }
 
-    pub(super) fn has_one_shot(&self) -> bool {
+    pub(crate) fn has_one_shot(&self) -> bool {
         self.schedule.one_shots > 0
     }
 }
@@ -245,7 +245,8 @@ impl<A: Actor> Context<A> {
     ///
     /// Timers belong to the instance, so a restart cancels them, and a stop does not wait for them.
     /// A pending timer keeps a [keyed actor](crate::KeyedActors) active. If that is passivated
-    /// anyway, to make room or because its shard moves, `message` becomes a dead letter.
+    /// anyway, to make room or because its shard moves, `message` becomes a dead letter. So it
+    /// does if an ancestor is passivated.
     ///
     /// # Errors
     ///

@@ -130,6 +130,11 @@ impl<K: Display, M: Send + 'static> KeyedActors<K, M> {
                 return Ok(existing);
             }
 
+            // While the set stops, only the actors that finish its work can create another.
+            if !self.supervisor.admits_sender() {
+                return Err(SpawnError::ShuttingDown.into());
+            }
+
             match (self.spawn_keyed)(&self.supervisor, name.as_ref().to_owned(), key) {
                 // Another caller created the actor first; look it up again.
                 Err(SpawnError::NameTaken(_)) => {}

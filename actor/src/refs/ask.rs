@@ -567,9 +567,8 @@ impl Timing {
         let expires_at = self.expiry(task_deadline, environment);
         limits.expiry.set(expires_at, environment);
 
-        // Inside a guarded ask, the task's deadline includes the timeouts of the pipeline.
-        let inherited = self.outer_deadline.map_or(task_deadline, |outer| outer.0);
-        if let Some(deadline) = inherited {
+        // Inside a pipeline, the task's deadline includes timeouts, which the handler must not see.
+        if let Some(deadline) = Deadline::explicit() {
             limits.deadline.set(deadline.instant(), environment);
         }
     }

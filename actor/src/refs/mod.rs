@@ -9,6 +9,7 @@ mod call_target;
 pub(crate) mod current_actor;
 mod delivery_traits;
 mod error;
+mod internal_ref;
 mod permit;
 mod reply;
 pub(crate) mod reply_slot;
@@ -30,6 +31,7 @@ pub(crate) use delivery_traits::{
     AnyActor, Branch, DeadRef, Deliver, Forwarder, Route, Router, Undelivered, Watcher, WatcherId,
 };
 pub use error::{AskError, SendError, TrySendError};
+pub(crate) use internal_ref::InternalRef;
 pub(crate) use permit::Permit;
 pub use reply::Reply;
 pub use resilience::{

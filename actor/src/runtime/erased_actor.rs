@@ -88,6 +88,8 @@ pub(super) trait ErasedActor: Send {
     /// Returns whether the actor has ever used a timer, a task, a stream, a watch or the stash.
     fn has_extras(&self) -> bool;
 
+    fn has_one_shot_timer(&self) -> bool;
+
     /// Records the messages in the batch and the stash as dead letters.
     fn dead_letter_dequeued(&mut self);
 
@@ -186,6 +188,11 @@ impl<A: Actor> ErasedActor for TypedState<A> {
 
     fn has_extras(&self) -> bool {
         self.ctx.extras.is_some()
+    }
+
+    fn has_one_shot_timer(&self) -> bool {
+        let extras = self.ctx.extras.as_ref();
+        extras.is_some_and(|extras| extras.timers.has_one_shot())
     }
 
     fn dead_letter_dequeued(&mut self) {

@@ -5,11 +5,13 @@
 //! A graceful stop has three steps, and the message loop runs throughout:
 //!
 //! 1. The actor handles its queue and the results of its tasks. Only insiders can still send to it.
+//!    It also waits, for a limited time, until its descendants are idle.
 //! 2. It runs `stopping`, and stops its children, which may report to it as they finish.
 //! 3. With no child, task or message left, it closes its mailbox and runs `stopped`.
 //!
 //! In every other exit, the loop has ended before the hooks run and the children are stopped.
 
+use std::iter::once;
 use std::panic::AssertUnwindSafe;
 use std::task::{Context, Poll, ready};
 
@@ -26,8 +28,8 @@ use crate::signal::StopReason;
 use crate::supervision::RestartType;
 use crate::tree::termination::{StopStage, cancel_grace_timer, start_grace_period};
 use crate::tree::{
-    ActorState, CellHeader, awaits_ancestor, flag, halt_children, start_stopping_children,
-    stop_children, stop_timer,
+    ActorState, CellHeader, awaits_ancestor, awaits_descendants, flag, halt_children,
+    start_stopping_children, stop_children, stop_timer,
 };
 
 /// Whether an instance that is being stopped runs its `stopping` and `stopped` hooks.
@@ -71,7 +73,7 @@ impl Lifecycle<'_> {
             ready!(tasks.poll_awaited(cx));
         }
 
-        if awaits_ancestor(cell) {
+        if (has_children && awaits_descendants(cell)) || awaits_ancestor(cell) {
             return Poll::Pending;
         }
 
@@ -148,6 +150,7 @@ impl Lifecycle<'_> {
             hooks
         };
 
+        self.report_passivated_timers();
         self.actor.clear_instance_state();
         if self.keeps_children() {
             halt_children(&*self.core.cell).await;
@@ -161,6 +164,19 @@ impl Lifecycle<'_> {
         self.drop_instance();
 
         was_set & flag::HALT != 0
+    }
+
+    /// Makes the pending timers dead letters if a passivation is what cancels them.
+    fn report_passivated_timers(&mut self) {
+        if !self.actor.has_one_shot_timer() {
+            return;
+        }
+
+        let header = self.core.cell.header();
+        let mut lineage = once(header).chain(header.ancestors().map(|cell| cell.header()));
+        if lineage.any(|header| header.has_flag(flag::PASSIVATING)) {
+            self.actor.dead_letter_timers();
+        }
     }
 
     /// Returns whether the children survive the instance, and must be stopped when the actor

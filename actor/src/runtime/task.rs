@@ -431,11 +431,12 @@ impl<'a> Lifecycle<'a> {
 
     /// Stops the instance and leaves the actor passivated.
     async fn passivate(&mut self) -> AfterExit {
-        self.actor.dead_letter_timers();
-
+        self.core.cell.header().set_flags(flag::PASSIVATING);
         let is_halted = self
             .stop_instance(&StopReason::Finished, StopHooks::Run)
             .await;
+        self.core.cell.header().clear_flags(flag::PASSIVATING);
+
         if is_halted {
             return self.join_group_restart_passivated().await;
         }

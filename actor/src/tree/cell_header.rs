@@ -78,6 +78,8 @@ pub(crate) mod flag {
     pub(crate) const ENDED: u32 = 1 << 22;
     /// The actor waits for ancestors to handle its messages before it terminates.
     pub(crate) const AWAITS_ANCESTOR: u32 = 1 << 23;
+    /// The instance is being stopped, with its descendants, to passivate the actor.
+    pub(crate) const PASSIVATING: u32 = 1 << 24;
 
     /// Any request to passivate.
     pub(crate) const PASSIVATION: u32 = PASSIVATE | EVICT | MOVE;

@@ -96,10 +96,15 @@ pub(crate) fn awaits_ancestor(cell: &Arc<dyn AnyCell>) -> bool {
     control.lock().awaited_ancestors = awaited;
     header.set_flags(flag::AWAITS_ANCESTOR);
 
-    let wakeup = Arc::new(Wakeup(Arc::downgrade(cell)));
-    let driver = &header.environment.timer_driver;
-    driver.schedule(instant_after(POLL_INTERVAL), wakeup);
+    wake_soon(cell);
     true
+}
+
+/// Wakes `cell`, which waits for something that sends no notification.
+pub(super) fn wake_soon(cell: &Arc<dyn AnyCell>) {
+    let wakeup = Arc::new(Wakeup(Arc::downgrade(cell)));
+    let driver = &cell.environment().timer_driver;
+    driver.schedule(instant_after(POLL_INTERVAL), wakeup);
 }
 
 struct Wakeup(Weak<dyn AnyCell>);

@@ -84,6 +84,16 @@ pub(crate) fn resume(cell: &Arc<dyn AnyCell>) {
     });
 }
 
+/// Returns what is left of the grace period.
+pub(super) fn remaining(cell: &dyn AnyCell) -> Duration {
+    let timer = cell.header().links().control.lock().stop_timer;
+    match timer.map(|timer| timer.period) {
+        Some(Period::Running { until }) => until.saturating_duration_since(Instant::now()),
+        Some(Period::Paused { remaining }) => remaining,
+        None => Duration::ZERO,
+    }
+}
+
 fn change(cell: &Arc<dyn AnyCell>, update: fn(Period) -> Option<Period>) {
     let had_work = has_work(&**cell);
     let mut control = cell.header().links().control.lock();

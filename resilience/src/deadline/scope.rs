@@ -13,6 +13,8 @@ thread_local! {
     // Const-initialized and without a destructor, so a read is a single load, never allocates and
     // works during thread teardown.
     static CURRENT: Cell<Option<ScopeDeadline>> = const { Cell::new(None) };
+    // The same without the timeouts of pipelines.
+    static EXPLICIT: Cell<Option<Deadline>> = const { Cell::new(None) };
 }
 
 /// The deadline that applies to the running code, and whether an enclosing pipeline enforces it.
@@ -74,6 +76,33 @@ impl Drop for ScopeGuard {
     }
 }
 
+/// A scope that the user has entered, as opposed to the timeout of a pipeline.
+struct ExplicitScopeGuard {
+    _scope: ScopeGuard,
+    previous: Option<Deadline>,
+}
+
+impl ExplicitScopeGuard {
+    fn new(action: ScopeAction) -> Self {
+        let previous = EXPLICIT.get();
+        EXPLICIT.set(match action {
+            ScopeAction::Tighten(deadline) => Some(previous.unwrap_or(deadline).earlier(deadline)),
+            ScopeAction::Clear => None,
+        });
+
+        Self {
+            _scope: ScopeGuard::new(action),
+            previous,
+        }
+    }
+}
+
+impl Drop for ExplicitScopeGuard {
+    fn drop(&mut self) {
+        EXPLICIT.set(self.previous);
+    }
+}
+
 impl Deadline {
     /// Returns the deadline of the current scope, or `None` if there is none.
     ///
@@ -83,6 +112,21 @@ impl Deadline {
     #[inline]
     pub fn current() -> Option<Self> {
         CURRENT.get().map(|scope| scope.deadline)
+    }
+
+    /// Returns the earliest deadline that was set with [`scope`](Self::scope) or
+    /// [`sync_scope`](Self::sync_scope). Unlike [`current`](Self::current), this ignores the
+    /// timeouts of enclosing pipelines, which only limit how long their callers wait.
+    ///
+    /// ```
+    /// # use greenroom_resilience::Deadline;
+    /// # use std::time::Duration;
+    /// let deadline = Deadline::after(Duration::from_secs(1));
+    /// assert_eq!(deadline.sync_scope(Deadline::explicit), Some(deadline));
+    /// ```
+    #[must_use]
+    pub fn explicit() -> Option<Self> {
+        EXPLICIT.get()
     }
 
     /// Returns the current deadline, unless an enclosing pipeline already enforces it. An inner
@@ -162,7 +206,7 @@ impl Deadline {
     /// assert_eq!(Deadline::current(), None);
     /// ```
     pub fn sync_scope<R>(self, f: impl FnOnce() -> R) -> R {
-        let _guard = ScopeGuard::tighten(self, Enforcement::Unenforced);
+        let _guard = ExplicitScopeGuard::new(ScopeAction::Tighten(self));
         f()
     }
 
@@ -250,7 +294,7 @@ impl<F: Future> Future for Scoped<F> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         let this = self.project();
-        let _guard = ScopeGuard::new(*this.action);
+        let _guard = ExplicitScopeGuard::new(*this.action);
         this.future.poll(cx)
     }
 }

@@ -178,3 +178,43 @@ async fn interval_that_overruns_its_period_does_not_starve_the_mailbox() {
         ["a worked", "a 1", "a 2", "a 3", "a works"]
     );
 }
+
+#[derive(Default)]
+struct Importer {
+    rows: usize,
+    batches: Vec<usize>,
+}
+
+#[actor]
+impl Importer {
+    #[started]
+    fn open(&mut self, ctx: &mut Context<Self>) -> ActorResult {
+        ctx.attach_stream(stream::iter(1..600), |_| ImporterMsg::Row)?;
+        Ok(())
+    }
+
+    #[message]
+    fn row(&mut self, ctx: &mut Context<Self>) {
+        self.rows += 1;
+        ctx.after_queued("commit", ImporterMsg::Commit);
+    }
+
+    #[message]
+    fn commit(&mut self) {
+        self.batches.push(std::mem::take(&mut self.rows));
+    }
+
+    #[message]
+    fn batches(&mut self) -> Vec<usize> {
+        self.batches.clone()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn ready_items_of_a_stream_are_flushed_in_bounded_batches() {
+    let system = System::new("sources");
+    let importer = system.spawn("importer", Importer::default).await.unwrap();
+
+    tokio::time::sleep(secs(1)).await;
+    assert_eq!(importer.batches().await.unwrap(), [256, 256, 88]);
+}

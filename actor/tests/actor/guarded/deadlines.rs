@@ -83,10 +83,11 @@ async fn handler_inherits_a_deadline_but_no_timeout() {
         "default" => plain().await.unwrap(),
         "shorter" => plain().timeout(ms(20)).await.unwrap(),
         "longer" => plain().timeout(ms(100)).await.unwrap(),
+        "called" => pipeline.call(plain).await.unwrap(),
         _ => guarded.ask(ProxyMsg::GetRemaining).await.unwrap(),
     };
 
-    for kind in ["default", "shorter", "longer", "guarded"] {
+    for kind in ["default", "shorter", "longer", "called", "guarded"] {
         assert_eq!(ask(kind).await, (None, None), "{kind}");
 
         let remaining = Deadline::after(ms(70)).scope(ask(kind)).await;

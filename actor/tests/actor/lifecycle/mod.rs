@@ -14,6 +14,7 @@ mod insiders;
 mod leaks;
 mod names;
 mod random_shutdowns;
+mod settling;
 mod shutdown;
 mod spawn;
 mod stop_vs_restart;
