@@ -33,8 +33,8 @@ impl Deadlines {
         let after_percent = |percent| saturating_instant_add(start, timeout / 100 * percent);
 
         Self {
-            announce_hooks: after_percent(50),
-            drain_hooks: after_percent(75),
+            announce_hooks: after_percent(60),
+            drain_hooks: after_percent(80),
             graceful_stop: after_percent(90),
             kill: after_percent(95),
             close_hooks: after_percent(100),

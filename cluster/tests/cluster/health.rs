@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use greenroom::ShutdownPhase;
+use greenroom::{ShutdownPhase, System};
 use greenroom_cluster::Cluster;
 use greenroom_protocols::replicated_log::{KeyValue, MemberKind, ProposeError, ReplicatedLogExt};
 use greenroom_support::wait::eventually;
 use tokio::time::{sleep, timeout};
 
 use crate::shop::{
-    Deployment, VOTERS, assert_contains, counters, get, start, stop, wait_until_ready,
+    Deployment, VOTERS, assert_contains, counters, get, start, start_in, stop, wait_until_ready,
 };
 
 /// A leader promotes members only at a heartbeat, and steps down only after an election timeout.
@@ -93,7 +93,10 @@ async fn readiness_follows_the_quorum() {
 async fn start_slow_voters(deployment: &mut Deployment) -> Vec<Cluster> {
     let mut nodes = Vec::new();
     for name in VOTERS {
-        nodes.push(start(deployment.builder(name).toml(SLOW_RAFT)).await);
+        // A leader that stops waits for several of these slow elections.
+        let system = System::builder("shop").shutdown_timeout(Duration::from_secs(300));
+        let builder = deployment.builder(name).toml(SLOW_RAFT);
+        nodes.push(start_in(system.build(), builder).await);
     }
     nodes
 }

@@ -86,7 +86,9 @@ async fn actor_that_keeps_messaging_itself_ends_with_its_own_grace_period() {
 
     let start = Instant::now();
     let error = system.shutdown().await.unwrap_err();
-    assert!((secs(1)..ms(1_050)).contains(&start.elapsed()));
+
+    // The parent first waits half as long for its child to become idle.
+    assert!((ms(1_500)..ms(1_550)).contains(&start.elapsed()));
     assert_eq!(
         error.to_string(),
         "actors lost work: /user/boss/a (dropped messages: 1)"

@@ -135,24 +135,29 @@ async fn shutdown_kills_the_remaining_actors_before_its_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn hook_that_is_registered_after_its_phase_has_started_is_reported() {
+async fn late_hook_runs_in_the_next_phase_or_is_reported() {
     let system = System::new("shutdown");
     let harness = Harness::default();
+    let register = |phase, name: &'static str| {
+        let log = harness.clone();
+        system.on_shutdown(phase, name, secs(5), async move || {
+            sleep(secs(2)).await;
+            log.log(name);
+        });
+    };
+
     harness.spawn(&system, &spec("a").stop_delay(secs(2))).await;
     system.stop();
-    sleep(secs(1)).await;
 
-    for (phase, name) in [
-        (ShutdownPhase::Drain, "late"),
-        (ShutdownPhase::Close, "timely"),
-    ] {
-        let log = harness.clone();
-        system.on_shutdown(phase, name, secs(1), async move || log.log(name));
-    }
+    // The actors stop for 2 s, and the `Close` hooks then run for 2 s.
+    sleep(secs(1)).await;
+    register(ShutdownPhase::Drain, "late");
+    sleep(secs(2)).await;
+    register(ShutdownPhase::Close, "too late");
 
     let error = system.shutdown().await.unwrap_err();
-    assert_eq!(error.failed_hooks, ["late"]);
-    assert_eq!(harness.take_matching(&["late", "timely"]), ["timely"]);
+    assert_eq!(error.failed_hooks, ["too late"]);
+    assert_eq!(harness.take_matching(&["late"]), ["late"]);
 }
 
 #[tokio::test(start_paused = true)]
