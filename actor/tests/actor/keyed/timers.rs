@@ -13,7 +13,8 @@ async fn setup() -> (System, Harness, KeyedActors<&'static str, Command>) {
     let actors = system.keyed_actors("all", move |key: &&'static str| {
         shared.factory(&spec(key))()
     });
-    let actors = actors.passivate_after(secs(1)).max_active(1).await.unwrap();
+    let actors = actors.passivate_after(secs(1)).max_active(1).await;
+    let actors = actors.expect("the set starts");
     (system, harness, actors)
 }
 

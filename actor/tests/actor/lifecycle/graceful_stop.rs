@@ -196,7 +196,7 @@ async fn spawn_flusher(stopping: Hook, stopped: Hook) -> (System, Harness, Actor
         stopping,
         stopped,
     };
-    let flusher = system.spawn_value(flusher).await.unwrap();
+    let flusher = system.spawn_value(flusher).await.expect("spawn succeeds");
     (system, harness, flusher)
 }
 

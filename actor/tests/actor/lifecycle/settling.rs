@@ -41,9 +41,9 @@ impl Stage {
 
         let stage = self.clone();
         let second = ctx.keyed_actors("second", move |_| stage.clone()).await;
-        self.keyed.set(second.unwrap()).unwrap();
+        self.keyed.get_or_init(|| second.expect("the set starts"));
 
-        first.unwrap()
+        first.expect("the set starts")
     }
 
     #[message]

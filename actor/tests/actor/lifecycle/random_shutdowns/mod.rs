@@ -51,7 +51,9 @@ async fn run(seed: u64) -> Coverage {
     }
 
     let system = system.build();
-    spawn_top_level(&system, &world).await.unwrap();
+    spawn_top_level(&system, &world)
+        .await
+        .expect("the tree starts");
     world.allow_faults(world.choose(&[0, 1, 3, 8]));
     let client = tokio::spawn(send_jobs(Arc::clone(&world)));
 
@@ -63,7 +65,7 @@ async fn run(seed: u64) -> Coverage {
     let result = system.shutdown().await;
     let elapsed = started_at.elapsed();
 
-    client.await.unwrap();
+    client.await.expect("the client does not panic");
     settle().await;
     world.forget_actors();
 
