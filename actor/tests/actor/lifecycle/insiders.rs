@@ -134,10 +134,7 @@ impl Dispatcher {
             None => self.child = Some(ctx.spawn("worker", factory).await?),
         }
 
-        for _ in 0..2 {
-            self.dispatch().await?;
-        }
-        Ok(())
+        self.dispatch().await
     }
 
     #[message]
@@ -173,12 +170,13 @@ async fn stopping_parent_can_answer_each_report_with_the_next_job() {
             pool_size,
             child: None,
             pool: None,
-            jobs_left: 100,
+            // They take 4 s, so the parent stops its children before the last one.
+            jobs_left: 500,
             finished: Arc::clone(&finished),
         };
         system.spawn_value(dispatcher).await.unwrap();
 
         system.shutdown().await.unwrap();
-        assert_eq!(finished.load(Ordering::Relaxed), 100, "{pool_size:?}");
+        assert_eq!(finished.load(Ordering::Relaxed), 500, "{pool_size:?}");
     }
 }
