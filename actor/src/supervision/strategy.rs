@@ -23,8 +23,8 @@ pub enum Scope {
 
 /// The conditions under which a supervisor restarts a child.
 ///
-/// A child that is terminated with `stop()` or `kill()`, through a reference or by its parent, is
-/// never restarted, regardless of its restart type.
+/// `stop()` or `kill()`, through a reference or by the parent, terminates a child of any restart
+/// type. A child that is stopping is restarted only to finish its work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[doc(alias = "ChildSpec")]
 pub enum RestartType {

@@ -86,7 +86,7 @@ impl System {
         if skipped.is_some() {
             tracing::warn!(
                 hook = name,
-                "shutdown hook is skipped, because it was registered after the last phase had started"
+                "shutdown hook is skipped, because it was registered after the last phase began"
             );
         }
     }

@@ -231,6 +231,11 @@ fn notify_watchers(header: &CellHeader, watchers: Watchers, reason: &StopReason)
         return;
     };
 
+    // It began to wait before the other tasks did, so it is woken before them.
+    if let Some(waiter) = waiter {
+        suppress_panic(|| waiter.wake());
+    }
+
     if let Some(callbacks) = callbacks {
         let path = header.path();
         for callback in callbacks.into_values() {
@@ -240,10 +245,6 @@ fn notify_watchers(header: &CellHeader, watchers: Watchers, reason: &StopReason)
             // If the watcher has terminated too, the callback drops its message, which may panic.
             suppress_panic(|| callback(Terminated { id, path, reason }));
         }
-    }
-
-    if let Some(waiter) = waiter {
-        suppress_panic(|| waiter.wake());
     }
 }
 
