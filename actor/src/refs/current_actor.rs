@@ -46,6 +46,7 @@ impl Drop for Entered<'_> {
 }
 
 /// Runs `poll` with `actor` as the current actor. Restores `actor` afterward, even on a panic.
+#[inline(always)]
 pub(crate) fn enter<T>(actor: &mut Option<Arc<dyn AnyActor>>, poll: impl FnOnce() -> T) -> T {
     let _entered = Entered::new(&CURRENT, actor);
     poll()
