@@ -61,7 +61,13 @@ pub fn routes(inventory: Inventory, admission: &Pipeline) -> Router {
         .reset_fallback()
         .layer(admission.grpc_server_layer());
 
-    grpc.merge(http)
+    grpc.merge(http).layer(from_fn(with_max_deadline))
+}
+
+/// Handles `request` under a deadline of [`MAX_TIMEOUT`], which the client can only shorten. The
+/// pipeline's timeout ends the request, but actors inherit only a deadline.
+async fn with_max_deadline(request: Request, next: Next) -> Response {
+    Deadline::after(MAX_TIMEOUT).scope(next.run(request)).await
 }
 
 /// Handles `request` under the deadline in its timeout header. The gRPC layer does the same with
