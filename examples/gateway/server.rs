@@ -61,20 +61,14 @@ pub fn routes(inventory: Inventory, admission: &Pipeline) -> Router {
         .reset_fallback()
         .layer(admission.grpc_server_layer());
 
-    grpc.merge(http).layer(from_fn(with_max_deadline))
+    grpc.merge(http)
 }
 
-/// Handles `request` under a deadline of [`MAX_TIMEOUT`], which the client can only shorten. The
-/// pipeline's timeout ends the request, but actors inherit only a deadline.
-async fn with_max_deadline(request: Request, next: Next) -> Response {
-    Deadline::after(MAX_TIMEOUT).scope(next.run(request)).await
-}
-
-/// Handles `request` under the deadline in its timeout header. The gRPC layer does the same with
-/// `grpc-timeout`.
+/// Handles `request` under the deadline in its timeout header, or at most [`MAX_TIMEOUT`]. The gRPC
+/// layer does the same with `grpc-timeout`.
 async fn with_client_deadline(request: Request, next: Next) -> Response {
     let Some(header) = request.headers().get(TIMEOUT_HEADER) else {
-        return next.run(request).await;
+        return Deadline::after(MAX_TIMEOUT).scope(next.run(request)).await;
     };
     let Ok(millis) = header.to_str().unwrap_or_default().parse::<NonZeroU64>() else {
         let message = format!("{TIMEOUT_HEADER} must be a positive integer, such as 500");

@@ -26,11 +26,23 @@ async fn deadline_reaches_handlers_actors_nested_pipelines_and_streams() {
 #[tokio::test]
 async fn earlier_of_client_deadline_and_pipeline_timeout_applies() {
     let server = Server::start(&pipeline(|p| p.timeout(LONG))).await;
-    for (timeout, expected) in [(LONG / 3, 1..=9900), (LONG * 100, 9901..=30_000)] {
-        let mut request = Request::new(message("remaining"));
-        request.set_timeout(timeout);
-        let response = server.client().unary(request).await.unwrap();
-        assert!(expected.contains(&response.into_inner().text.parse::<u64>().unwrap()));
+    let cases = [
+        (Some(LONG / 3), 1..=9900),
+        (Some(LONG * 100), 9901..=30_000),
+        (None, 9901..=30_000),
+    ];
+
+    for command in ["remaining", "ask"] {
+        for (timeout, expected) in &cases {
+            let mut request = Request::new(message(command));
+            if let Some(timeout) = timeout {
+                request.set_timeout(*timeout);
+            }
+
+            let response = server.client().unary(request).await.unwrap();
+            let millis: u64 = response.into_inner().text.parse().unwrap();
+            assert!(expected.contains(&millis), "{command}: {millis} ms");
+        }
     }
 }
 

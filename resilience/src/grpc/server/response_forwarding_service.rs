@@ -12,6 +12,7 @@ use tonic::body::Body;
 use tower_service::Service;
 
 use super::response_body_channel::{Ending, ResponseSender};
+use crate::deadline::Deadline;
 use crate::grpc::pushback::Pushback;
 
 pub(super) type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -40,12 +41,19 @@ where
 
     fn call(&mut self, (request, sender): Exchange) -> Self::Future {
         let response = self.0.call(request);
-        Box::pin(async move {
+        let exchange = async move {
             let response = response.await?.map(Body::new);
             let mut ending = sender.send(response).await;
             remove_false_refusal(&mut ending);
             Ok(ending)
-        })
+        };
+
+        // A server's timeout is the latest deadline of its requests. Actors inherit only a scope,
+        // so without this one they would see whatever time a client has asked for.
+        match Deadline::current() {
+            Some(deadline) => Box::pin(deadline.scope(exchange)),
+            None => Box::pin(exchange),
+        }
     }
 }
 
