@@ -36,7 +36,7 @@ pub enum ShutdownPhase {
 }
 
 /// The problems that occurred during a shutdown. The system has stopped regardless.
-#[derive(Debug, Clone, Default, Error)]
+#[derive(Clone, Default, Error)]
 #[non_exhaustive]
 pub struct ShutdownError {
     /// The [fatal error](crate::System::fail), or the failure that escalated to the root.
@@ -66,6 +66,13 @@ impl ShutdownError {
             && self.failed_hooks.is_empty()
             && !self.timed_out;
         if is_clean { Ok(()) } else { Err(self) }
+    }
+}
+
+/// Shows the message. `main` prints its error this way, and the fields can list a million actors.
+impl fmt::Debug for ShutdownError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ShutdownError({self})")
     }
 }
 

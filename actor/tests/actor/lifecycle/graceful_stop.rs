@@ -128,6 +128,9 @@ async fn shutdown_names_each_actor_with_the_counts_of_its_lost_work() {
          failed messages: 1, canceled tasks: 2, `stopped` did not complete)"
     );
     assert_eq!(harness.count("slow worked"), 4);
+
+    // `main` prints an error with `Debug`, which must be as short as the message.
+    assert_eq!(format!("{error:?}"), format!("ShutdownError({error})"));
 }
 
 /// What a hook of a [`Flusher`] does.
