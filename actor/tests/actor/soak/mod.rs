@@ -78,6 +78,7 @@ async fn soak() {
     let stats = LeafStats::default();
     let system = System::builder("soak")
         .stop_grace(Duration::from_secs(600))
+        .shutdown_timeout(Duration::from_secs(600))
         .build();
     let total = branches * LEAVES;
 
