@@ -8,16 +8,18 @@ pub(crate) use {
     crate::lock_backoff::lock_with_backoff,
     parking_lot::Mutex,
     std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize},
+    std::thread,
 };
 
 #[cfg(all(test, greenroom_loom))]
-pub(crate) use loom_shim::{AtomicBool, AtomicU64, AtomicUsize, Mutex, lock_with_backoff};
+pub(crate) use loom_shim::{AtomicBool, AtomicU64, AtomicUsize, Mutex, lock_with_backoff, thread};
 
 #[cfg(all(test, greenroom_loom))]
 mod loom_shim {
     //! An adapter that gives loom's mutex the API of parking_lot's.
 
     pub(crate) use loom::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+    pub(crate) use loom::thread;
 
     use loom::sync::MutexGuard;
 

@@ -3,16 +3,19 @@
 use std::borrow::Borrow;
 use std::collections::HashMap;
 use std::hash::Hash;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
 
+use parking_lot::RwLock;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use super::config::SingleFlightConfig;
 #[cfg(feature = "local-cache")]
 use crate::sync_primitives::AtomicU64;
-use crate::sync_primitives::{AtomicBool, Mutex, lock_with_backoff};
+use crate::sync_primitives::{AtomicBool, Mutex, lock_with_backoff, thread};
 
 /// The shared calls in progress (flights), by key. The map is never iterated, so its order does not
 /// matter.
@@ -38,6 +41,8 @@ pub(super) struct Entry<V> {
 pub(super) struct Flight<V> {
     pub(super) cell: OnceCell<V>,
     pub(super) token: ValidityToken,
+    /// The thread that is polling the leader's call at this moment, if any.
+    polling_thread: RwLock<Option<thread::ThreadId>>,
 }
 
 /// The state that decides which results may be cached for later callers. A call shares it with the
@@ -81,8 +86,37 @@ impl ValidityToken {
 
 impl<V> Flight<V> {
     fn new(token: ValidityToken) -> Arc<Self> {
-        let cell = OnceCell::new();
-        Arc::new(Self { cell, token })
+        Arc::new(Self {
+            cell: OnceCell::new(),
+            token,
+            polling_thread: RwLock::new(None),
+        })
+    }
+
+    /// Polls the leader's `call`, during which [`is_caller`](Self::is_caller) returns `true`.
+    pub(super) fn poll_leader<F: Future>(
+        &self,
+        call: Pin<&mut F>,
+        cx: &mut Context<'_>,
+    ) -> Poll<F::Output> {
+        /// A guard that ends the poll, also if the call panics.
+        struct Polling<'a>(&'a RwLock<Option<thread::ThreadId>>);
+
+        impl Drop for Polling<'_> {
+            fn drop(&mut self) {
+                *self.0.write() = None;
+            }
+        }
+
+        *self.polling_thread.write() = Some(thread::current().id());
+        let _polling = Polling(&self.polling_thread);
+        call.poll(cx)
+    }
+
+    /// Returns whether the running code was called by this flight's own leader.
+    pub(super) fn is_caller(&self) -> bool {
+        let polling_thread = *self.polling_thread.read();
+        polling_thread.is_some_and(|id| id == thread::current().id())
     }
 }
 

@@ -10,12 +10,15 @@
 use std::borrow::Borrow;
 use std::collections::HashMap;
 use std::fmt;
+use std::future::poll_fn;
 use std::hash::Hash;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::config::SingleFlightConfig;
 use super::flight_table::{FlightTable, ValidityToken, Waiter, forget};
 use crate::config_error::ConfigError;
+use crate::deadline::Deadline;
 use crate::sync_primitives::Mutex;
 
 /// A request coalescer that merges concurrent calls for the same key into one call.
@@ -83,9 +86,9 @@ impl<K: Hash + Eq, V: Clone> SingleFlight<K, V> {
     /// Calls `make_call`, or waits for the result of a call for `key` that is already in flight.
     ///
     /// The first caller is the leader, and makes its call in its own task and under its own
-    /// deadline. If the leader is dropped or panics, the next waiter becomes the leader.
-    /// `make_call` is invoked only when this caller has to make the call itself. No task is
-    /// spawned.
+    /// deadline. If the leader is dropped, panics or passes that deadline, the next waiter becomes
+    /// the leader. `make_call` is invoked only when this caller has to make the call itself, which
+    /// includes a call that requests its own key. No task is spawned.
     ///
     /// # Panics
     ///
@@ -131,8 +134,7 @@ impl<K: Hash + Eq, V: Clone> SingleFlight<K, V> {
     }
 
     /// Works like [`call`](Self::call), but passes `make_call` a token that is invalidated if the
-    /// key is forgotten. The token is `None` if the call bypasses coalescing because the capacity
-    /// was reached.
+    /// key is forgotten. The token is `None` if the call bypasses coalescing.
     pub(crate) async fn call_with_token<Q, F, Fut>(&self, key: &Q, make_call: F) -> V
     where
         K: Borrow<Q>,
@@ -146,6 +148,12 @@ impl<K: Hash + Eq, V: Clone> SingleFlight<K, V> {
             return make_call(None).await;
         };
 
+        // A call that requests its own key would wait for itself.
+        if waiter.flight.is_caller() {
+            self.executed.fetch_add(1, Ordering::Relaxed);
+            return make_call(None).await;
+        }
+
         let mut is_leader = false;
         let shared_call = waiter.flight.cell.get_or_try_init(|| {
             is_leader = true;
@@ -153,9 +161,14 @@ impl<K: Hash + Eq, V: Clone> SingleFlight<K, V> {
 
             let call = make_call(Some(waiter.flight.token.clone()));
             async {
-                let value = call.await;
+                let mut call = pin!(call);
+                let value = poll_fn(|cx| waiter.flight.poll_leader(call.as_mut(), cx)).await;
+
+                // A late result is probably the leader's timeout, and the waiters may have time.
+                let is_late = Deadline::current().is_some_and(Deadline::is_expired);
+
                 // An `Err` leaves the cell empty, so that the next waiter makes its own call.
-                if (self.should_share)(&value) {
+                if !is_late && (self.should_share)(&value) {
                     Ok(value)
                 } else {
                     Err(value)

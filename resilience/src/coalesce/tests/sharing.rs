@@ -2,6 +2,7 @@
 
 use std::future::pending;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::join_all;
 use futures::poll;
@@ -9,6 +10,7 @@ use tokio::time::{Instant, advance, sleep, timeout};
 
 use super::*;
 use crate::breaker::CircuitBreakerConfig;
+use crate::deadline::Deadline;
 use crate::pipeline::{CallError, Pipeline, RejectReason};
 
 type TestResult = Result<u32, &'static str>;
@@ -258,4 +260,32 @@ async fn multithreaded_callers_all_complete_and_leave_no_flights() {
     }
 
     assert!(single_flight.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiter_does_not_get_the_timeout_of_an_impatient_leader() {
+    let flights = single_flight::<bool>();
+    let is_answered = async || {
+        let limit = Deadline::current().map_or(Duration::MAX, Deadline::remaining);
+        timeout(limit, sleep(ms(50))).await.is_ok()
+    };
+
+    let leader = Deadline::after(ms(10)).scope(flights.call("a", is_answered));
+    let waiter = flights.call("a", is_answered);
+    assert_eq!(tokio::join!(leader, waiter), (false, true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn call_that_requests_its_own_key_does_not_wait_for_itself() {
+    let flights = single_flight::<u32>();
+    let load = async || {
+        sleep(ms(10)).await;
+        let through_another_key = flights.call("b", || flights.call("a", async || 1)).await;
+        through_another_key + flights.call("a", async || 2).await
+    };
+
+    let both = async { tokio::join!(flights.call("a", load), flights.call("a", load)) };
+    assert_eq!(timeout(ms(1_000), both).await, Ok((3, 3)));
+    assert_eq!(flights.stats().coalesced, 1);
+    assert!(flights.is_empty());
 }
