@@ -16,6 +16,7 @@
 //! let warehouse = Pipeline::builder("warehouse")
 //!     .timeout(Duration::from_secs(2))
 //!     .retry(RetryConfig::exponential(Duration::from_millis(50)..=Duration::from_secs(1)))
+//!     .idempotent()
 //!     .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
 //!     .build()?;
 //! # Ok::<(), greenroom::resilience::ConfigError>(())
@@ -35,6 +36,9 @@ pub use greenroom_resilience::{
     ConfigError, Criticality, Deadline, HedgeConfig, Jitter, LoadShedderConfig, Outcome, Pipeline,
     RateLimiterConfig, Registry, RetryConfig, SingleFlightConfig, ThrottleConfig,
 };
+// The crate's root also has a module `retry`, for which the one below stands in.
+#[doc(inline)]
+pub use greenroom_resilience::pipeline::retry;
 
 pub mod adaptive {
     //! Adaptive concurrency limiting: a concurrency limit that adjusts to the measured latency.
@@ -446,8 +450,8 @@ pub mod pipeline {
     pub use greenroom_resilience::pipeline::{
         Attempt, CallBuilder, CallError, CallFuture, CallOptions, Classify, EventKind,
         KeyedPipeline, Lint, MakeAttempt, MutGuard, Pipeline, PipelineBuilder, PipelineEvent,
-        PipelineEvents, PipelineSnapshot, RejectReason, Rejected, RetryAfter, Unclassified,
-        WithAttempt, WithMut,
+        PipelineEvents, PipelineSnapshot, RejectReason, Rejected, RetryAfter, RetryCall, RetryWhen,
+        Unclassified, WithAttempt, WithMut, retry,
     };
 
     pub mod events {

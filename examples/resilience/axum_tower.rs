@@ -212,6 +212,7 @@ async fn client_retries(server: SocketAddr, warehouse: &Warehouse) -> Result<(),
     let pipeline = Pipeline::builder("warehouse")
         .timeout(Duration::from_secs(10))
         .retry(RetryConfig::exponential(backoff).max_attempts(4))
+        .non_idempotent()
         .build()?;
 
     // A request with an empty or fully buffered body can be cloned, and therefore retried.

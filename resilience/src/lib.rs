@@ -23,7 +23,8 @@
 //! it:
 //!
 //! - A [circuit breaker](breaker) stops calling a failing service.
-//! - A [retry] repeats failed calls that are safe to repeat, within a retry budget.
+//! - A [retry](mod@retry) repeats failed calls that are safe to repeat, within a retry budget. The
+//!   function [`retry()`] does that for one call, without a pipeline.
 //! - A [bulkhead] limits the number of concurrent calls, with a bounded queue.
 //! - A [rate limiter](rate_limit) limits the number of calls per period, in bursts or evenly
 //!   spaced.
@@ -120,6 +121,7 @@ mod clock;
 pub mod coalesce;
 mod config_error;
 pub mod deadline;
+mod error_classifiers;
 pub mod fallback;
 #[cfg(feature = "tonic")]
 pub mod grpc;
@@ -165,7 +167,7 @@ pub use coalesce::SingleFlightConfig;
 pub use config_error::ConfigError;
 pub use deadline::Deadline;
 pub use hedge::HedgeConfig;
-pub use pipeline::Pipeline;
+pub use pipeline::{Pipeline, retry};
 pub use rate_limit::RateLimiterConfig;
 pub use registry::Registry;
 pub use retry::RetryConfig;

@@ -122,7 +122,7 @@ async fn breaker_state_transitions_allocate_nothing() {
     let config = CircuitBreakerConfig::consecutive_failures(1)
         .open_duration(Duration::from_secs(5))
         .half_open(HalfOpen::Calls(1));
-    let breaker = CircuitBreaker::new(config, 1).expect("the config is valid");
+    let breaker = CircuitBreaker::with_seed(config, 1).expect("the config is valid");
     let call = |classification| {
         let permit = breaker.try_acquire().expect("the call is admitted");
         breaker.record(permit, classification, None);

@@ -252,7 +252,10 @@ async fn limiter_composes_with_other_policies() {
 
     while limiter.local().try_acquire(1).is_ok() {}
     let retry = RetryConfig::exponential(ms(100)..=ms(1_000));
-    let waiting = Pipeline::builder("api").timeout(ms(5_000)).retry(retry);
+    let waiting = Pipeline::builder("api")
+        .timeout(ms(5_000))
+        .non_idempotent()
+        .retry(retry);
     let waiting = waiting.leased_rate_limit(limiter.local()).build().unwrap();
     call(&waiting, 1).await.unwrap();
 }

@@ -53,6 +53,7 @@ impl<M: Send + 'static> Downstream<M> {
         let pipeline = Pipeline::builder("next")
             .timeout(REQUEST_TIMEOUT)
             .retry(retry.max_attempts(2))
+            .non_idempotent()
             .build()?;
         Ok(Self::Guarded(pool.guarded(&pipeline)))
     }

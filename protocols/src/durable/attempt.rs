@@ -232,7 +232,7 @@ impl From<Rejected> for StepError {
 impl<E: fmt::Display> From<CallError<E>> for StepError {
     fn from(error: CallError<E>) -> Self {
         match error {
-            CallError::Inner(error, Outcome::Done) => Self::refused(error),
+            CallError::Inner(error, Outcome::Done, _) => Self::refused(error),
             CallError::Rejected(rejected, _) => rejected.into(),
             error => Self::unknown(error),
         }

@@ -1,8 +1,10 @@
 //! [`CircuitBreaker`]: a thread-safe wrapper that drives the state machine with tokio's clock.
 
 use std::fmt;
+use std::hash::{BuildHasher, RandomState};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
@@ -16,9 +18,13 @@ use super::state_machine::BreakerCore;
 use crate::classification::Classification;
 use crate::clock::{CachedNow, Clock};
 use crate::config_error::ConfigError;
+use crate::error_classifiers::{ErrorClassifiers, from_predicate};
 use crate::sync_primitives::{AtomicU64, Mutex, lock_with_backoff};
 
 /// A circuit breaker that can be shared between tasks and threads.
+///
+/// Wrap each call in [`call`](Self::call), or pass a permit from
+/// [`try_acquire`](Self::try_acquire) to [`record`](Self::record).
 ///
 /// While the breaker is closed, acquiring a permit costs one atomic load, plus a clock read with a
 /// time-based window or slow-call tracking. Recording a success that would not change the window
@@ -36,7 +42,7 @@ use crate::sync_primitives::{AtomicU64, Mutex, lock_with_backoff};
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() {
 /// let config = CircuitBreakerConfig::consecutive_failures(2);
-/// let breaker = CircuitBreaker::new(config, 7).expect("the config is valid");
+/// let breaker = CircuitBreaker::new(config).expect("the config is valid");
 /// for _ in 0..2 {
 ///     let permit = breaker.try_acquire().expect("the breaker is closed");
 ///     breaker.record(permit, Classification::Unknown, None);
@@ -61,6 +67,11 @@ pub struct CircuitBreaker {
     listener: Option<TransitionListener>,
     /// The number of state transitions that `notify_listener` has not finished processing.
     pending_notifications: AtomicU64,
+    /// The number of calls that were dropped since a result was last recorded.
+    dropped_in_a_row: AtomicU32,
+    /// The name of the breaker's pipeline, if it has one.
+    pipeline: Option<Arc<str>>,
+    error_classifiers: ErrorClassifiers,
 }
 
 /// A callback that is invoked on state transitions.
@@ -85,13 +96,26 @@ pub struct CallPermit {
 }
 
 impl CircuitBreaker {
-    /// Creates a closed circuit breaker. `seed` seeds the jitter of the open duration and the
-    /// random selection of calls during a half-open ramp.
+    /// Creates a closed circuit breaker.
     ///
     /// # Errors
     ///
     /// Returns an error if [`CircuitBreakerConfig::validate`] rejects `config`.
-    pub fn new(config: CircuitBreakerConfig, seed: u64) -> Result<Self, ConfigError> {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a breaker has no system; tests use `with_seed`"
+    )]
+    pub fn new(config: CircuitBreakerConfig) -> Result<Self, ConfigError> {
+        Self::with_seed(config, RandomState::new().hash_one(()))
+    }
+
+    /// Creates a closed circuit breaker for a reproducible test. `seed` determines the jitter of
+    /// the open duration and the selection of calls during a half-open ramp.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if [`CircuitBreakerConfig::validate`] rejects `config`.
+    pub fn with_seed(config: CircuitBreakerConfig, seed: u64) -> Result<Self, ConfigError> {
         config.validate()?;
 
         let core = BreakerCore::new(config);
@@ -106,7 +130,31 @@ impl CircuitBreaker {
             clock: Clock::new(),
             listener: None,
             pending_notifications: AtomicU64::new(0),
+            dropped_in_a_row: AtomicU32::new(0),
+            pipeline: None,
+            error_classifiers: ErrorClassifiers::default(),
         })
+    }
+
+    /// Says which errors of type `E` are failures in [`call`](Self::call). Default: all. Any other
+    /// error counts as a success.
+    #[must_use]
+    pub fn fails_when<E: 'static>(
+        self,
+        is_failure: impl Fn(&E) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.error_classifiers.insert(from_predicate(is_failure));
+        self
+    }
+
+    pub(crate) fn error_classifiers(&self) -> &ErrorClassifiers {
+        &self.error_classifiers
+    }
+
+    /// Names the pipeline in the breaker's log lines.
+    pub(crate) fn in_pipeline(mut self, name: &Arc<str>) -> Self {
+        self.pipeline = Some(Arc::clone(name));
+        self
     }
 
     /// Registers `listener` to receive state transitions in order, after the lock is released.
@@ -225,6 +273,13 @@ impl CircuitBreaker {
         classification: Option<Classification>,
         retry_after: Option<Duration>,
     ) {
+        // Reading first keeps the cache line shared between cores.
+        if self.dropped_in_a_row.load(Ordering::Relaxed) > 0
+            && classification.is_some_and(Classification::is_counted)
+        {
+            self.dropped_in_a_row.store(0, Ordering::Relaxed);
+        }
+
         let is_success = classification == Some(Classification::Success);
         if !is_success || !self.is_success_noop(&call_permit.permit) {
             self.complete_slow(call_permit, classification, retry_after);
@@ -279,6 +334,32 @@ impl CircuitBreaker {
             };
             core.record(permit, result, now, rng);
         });
+
+        if classification.is_none() {
+            self.count_dropped_call();
+        }
+    }
+
+    /// Warns once if so many calls in a row were dropped that they could have opened the breaker.
+    /// Their callers probably leave before a timeout turns a hung call into a failure.
+    #[cold]
+    fn count_dropped_call(&self) {
+        let Some(limit) = self.inner.lock().core.dropped_calls_to_report() else {
+            return;
+        };
+
+        let dropped = self
+            .dropped_in_a_row
+            .fetch_add(1, Ordering::Relaxed)
+            .wrapping_add(1);
+        if dropped == limit {
+            tracing::warn!(
+                pipeline = self.pipeline.as_deref(),
+                "circuit_breaker cannot see whether the service hangs, because callers dropped the \
+                 last {dropped} calls unfinished; set a timeout shorter than theirs, or \
+                 `OnCancel::Failure`"
+            );
+        }
     }
 
     /// Sets the breaker's manual override, ends any open or half-open state, and resets the window

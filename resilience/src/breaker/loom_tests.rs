@@ -24,7 +24,7 @@ fn breaker(failures: u32, open_duration: Duration) -> Arc<CircuitBreaker> {
         .half_open(HalfOpen::Calls(1))
         .half_open_timeout(HOUR)
         .open_duration(open_duration);
-    Arc::new(CircuitBreaker::new(config, 1).expect("the config is valid"))
+    Arc::new(CircuitBreaker::with_seed(config, 1).expect("the config is valid"))
 }
 
 fn fail(breaker: &CircuitBreaker, permit: CallPermit) {
@@ -128,7 +128,7 @@ fn success_after_concurrent_failure_is_counted() {
             .window(Window::calls(2))
             .min_calls(2);
         let breaker =
-            CircuitBreaker::new(config.open_duration(HOUR), 1).expect("the config is valid");
+            CircuitBreaker::with_seed(config.open_duration(HOUR), 1).expect("the config is valid");
         let breaker = Arc::new(breaker);
         let succeed = || {
             let call = breaker.try_acquire().expect("the breaker is closed");
@@ -163,7 +163,7 @@ fn fast_path_successes_count_like_locked_ones() {
             .window(Window::time(HOUR))
             .min_calls(4);
         let breaker =
-            CircuitBreaker::new(config.open_duration(HOUR), 1).expect("the config is valid");
+            CircuitBreaker::with_seed(config.open_duration(HOUR), 1).expect("the config is valid");
         let breaker = Arc::new(breaker);
         let call = |breaker: &CircuitBreaker, classification| {
             let call = breaker.try_acquire().expect("the breaker is closed");
@@ -193,7 +193,7 @@ fn fast_path_success_is_not_counted_in_later_generation() {
             .min_calls(2);
 
         let breaker =
-            CircuitBreaker::new(config.open_duration(HOUR), 1).expect("the config is valid");
+            CircuitBreaker::with_seed(config.open_duration(HOUR), 1).expect("the config is valid");
         let breaker = Arc::new(breaker);
         let succeed = |breaker: &CircuitBreaker, call| {
             breaker.record(call, Classification::Success, None);
@@ -276,7 +276,7 @@ fn listener_sees_final_transition_last() {
         let config = CircuitBreakerConfig::consecutive_failures(1).window(Window::calls(8));
         let last = std::sync::Arc::new(std::sync::Mutex::new(BreakerState::Closed));
         let listener_state = std::sync::Arc::clone(&last);
-        let breaker = CircuitBreaker::new(config, 1).expect("the config is valid");
+        let breaker = CircuitBreaker::with_seed(config, 1).expect("the config is valid");
 
         let breaker = breaker.on_transition(move |transition| {
             *listener_state.lock().expect("the lock is not poisoned") = transition.to;

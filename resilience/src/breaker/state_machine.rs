@@ -237,6 +237,12 @@ impl BreakerCore {
         self.generation
     }
 
+    /// Returns how many calls must be dropped in a row before that is worth a warning, or `None` if
+    /// dropped calls count as failures.
+    pub(super) fn dropped_calls_to_report(&self) -> Option<u32> {
+        (self.config.on_cancel != OnCancel::Failure).then_some(self.config.min_calls)
+    }
+
     /// Returns whether calls need timestamps even while the breaker is closed.
     pub(super) fn needs_clock(&self) -> bool {
         self.control != ManualControl::Disable

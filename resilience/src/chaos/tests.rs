@@ -25,7 +25,7 @@ fn build(builder: PipelineBuilder) -> Pipeline {
 
 /// Returns a builder with a fixed seed, so that tests are deterministic.
 fn builder() -> PipelineBuilder {
-    Pipeline::builder("wild").seed(1)
+    Pipeline::builder("wild").non_idempotent().seed(1)
 }
 
 /// Makes one call. Returns its result, the number of times the service was called, and the elapsed

@@ -58,7 +58,7 @@ async fn fallback_receives_error_and_can_propagate_it() {
     };
     assert_eq!(call_builder().call(pending::<TestResult>).await, Ok(100));
 
-    let error = CallError::Inner("down", Outcome::Unknown);
+    let error = CallError::Inner("down", Outcome::Unknown, None);
     let result = call_builder().call_with(|_| async { TestResult::Err("down") });
     assert_eq!(result.await, Err(error));
 }
@@ -72,7 +72,10 @@ async fn fallback_is_skipped_for_non_failures_and_ok_results() {
             .classify(move |_: &TestResult| classification);
         let result = call_builder.fallback_value(9);
         let result = result.call(|| async { TestResult::Err("not found") }).await;
-        assert_eq!(result, Err(CallError::Inner("not found", Outcome::Done)));
+        assert_eq!(
+            result,
+            Err(CallError::Inner("not found", Outcome::Done, None))
+        );
     }
 
     let call_builder = pipeline

@@ -111,7 +111,7 @@ impl From<CallError<Self>> for Status {
     fn from(error: CallError<Self>) -> Self {
         let outcome = error.outcome();
         let mut status = match error {
-            CallError::Inner(status, _) => status,
+            CallError::Inner(status, ..) => status,
             CallError::Rejected(rejected, Some(last)) if !is_timeout(rejected.reason) => last,
             CallError::Rejected(rejected, _) => rejected.into(),
         };

@@ -114,7 +114,7 @@ impl HedgeConfig {
     /// Sets the budget that limits hedged attempts across all calls. Default: 20% of calls, at
     /// least 3 per second, and a reserve that gives one call on an idle pipeline all its attempts.
     ///
-    /// In a pipeline with a [retry](crate::retry), hedges share the retry's budget, and this option
+    /// In a pipeline with a [retry](mod@crate::retry), hedges share its budget, and this option
     /// must not be set.
     pub const fn budget(mut self, budget: RetryBudgetConfig) -> Self {
         self.budget = HedgeBudget::Custom(budget);

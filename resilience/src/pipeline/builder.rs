@@ -13,7 +13,9 @@ use crate::breaker::CircuitBreakerConfig;
 use crate::bulkhead::BulkheadConfig;
 #[cfg(feature = "chaos")]
 use crate::chaos::ChaosConfig;
+use crate::classification::Classification;
 use crate::config_error::ConfigError;
+use crate::error_classifiers::{ErrorClassifiers, from_predicate};
 use crate::hedge::HedgeConfig;
 use crate::rate_limit::{LeasedRateLimiter, RateLimiterConfig};
 use crate::retry::RetryConfig;
@@ -118,14 +120,14 @@ pub struct PipelineBuilder {
     seed: Option<u64>,
     pub(super) specs: Vec<PolicySpec>,
     idempotency: Idempotency,
+    error_classifiers: ErrorClassifiers,
 }
 
 /// The declared idempotency of a pipeline's calls, which determines what may be retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Idempotency {
     /// The pipeline does not declare whether its calls are safe to execute more than once. They are
-    /// treated as non-idempotent, but a hedge, or a retry with an attempt timeout, fails
-    /// validation.
+    /// treated as non-idempotent, but a retry or a hedge fails validation.
     Unspecified,
     NonIdempotent,
     Idempotent,
@@ -138,6 +140,7 @@ impl PipelineBuilder {
             seed: None,
             specs: Vec::new(),
             idempotency: Idempotency::Unspecified,
+            error_classifiers: ErrorClassifiers::default(),
         }
     }
 
@@ -156,7 +159,8 @@ impl PipelineBuilder {
         self.with_policy(PolicySpec::AttemptTimeout(timeout))
     }
 
-    /// Adds a retry policy; see [`retry`](crate::retry).
+    /// Adds a retry policy; see [`retry`](mod@crate::retry). The pipeline must also be declared
+    /// [`idempotent`](Self::idempotent) or [`non_idempotent`](Self::non_idempotent).
     pub fn retry(self, config: RetryConfig) -> Self {
         self.with_policy(PolicySpec::Retry(config))
     }
@@ -171,10 +175,62 @@ impl PipelineBuilder {
     /// Declares that calls are retried only if they were refused, and so are known to have had no
     /// effect.
     ///
-    /// This is the default. However, a pipeline that has a hedge, or both a retry and an attempt
-    /// timeout, must call either this method or [`idempotent`](Self::idempotent).
+    /// An error is a refusal only if a classifier says so, such as
+    /// [`classify_errors`](Self::classify_errors) or that of an HTTP, gRPC or SQL integration.
     pub fn non_idempotent(mut self) -> Self {
         self.idempotency = Idempotency::NonIdempotent;
+        self
+    }
+
+    /// Says which errors of type `E` are failures of the service. Default: all.
+    ///
+    /// Any other error, such as "not found", is the answer of a healthy service: it is returned
+    /// without a retry or a fallback, and the policies count it as a success.
+    ///
+    /// Call this once for each error type that the calls return. The first error of another type
+    /// logs a warning, and all such errors are failures. A call's own
+    /// [classifier](super::CallBuilder::classify) takes precedence, and the integrations for
+    /// actors, reqwest, gRPC and SQL have their own.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::io;
+    ///
+    /// use greenroom_resilience::{CircuitBreakerConfig, Pipeline};
+    ///
+    /// let warehouse = Pipeline::builder("warehouse")
+    ///     .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
+    ///     .fails_when(|error: &io::Error| error.kind() != io::ErrorKind::NotFound)
+    ///     .build()?;
+    /// # Ok::<(), greenroom_resilience::ConfigError>(())
+    /// ```
+    #[doc(alias = "ShouldHandle")]
+    #[doc(alias = "recordException")]
+    pub fn fails_when<E: 'static>(
+        self,
+        is_failure: impl Fn(&E) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.classify_errors(from_predicate(is_failure))
+    }
+
+    /// Like [`fails_when`](Self::fails_when), but `classify` also says whether a failure may have
+    /// had an effect. One that is [`Refused`](Classification::Refused) is retried even if the call
+    /// is not idempotent.
+    pub fn classify_errors<E: 'static>(
+        mut self,
+        classify: impl Fn(&E) -> Classification + Send + Sync + 'static,
+    ) -> Self {
+        // Clones of this builder, and the pipelines built from them, must not change.
+        self.error_classifiers = self.error_classifiers.detached();
+        self.error_classifiers.insert(classify);
+        self
+    }
+
+    /// Makes the pipeline share `classifiers`, including those that are inserted later.
+    #[cfg(feature = "config")]
+    pub(crate) fn with_error_classifiers(mut self, classifiers: ErrorClassifiers) -> Self {
+        self.error_classifiers = classifiers;
         self
     }
 
@@ -277,7 +333,7 @@ impl PipelineBuilder {
     /// - A breaker, a throttle or an adaptive limit comes after `retry`, to observe each attempt.
     /// - Shedding by queue delay comes after a bulkhead or rate limit with a FIFO queue.
     /// - `attempt_timeout`, `chaos` and `hedge` come last, in that order.
-    /// - With a hedge, or with both `retry` and `attempt_timeout`, idempotency is declared.
+    /// - With `retry` or `hedge`, idempotency is declared.
     /// - With `retry`, a hedge has no budget of its own.
     pub fn build(self) -> Result<Pipeline, ConfigError> {
         let pipeline = self.build_with_event_bus(&Arc::new(EventBus::new(&self.name)))?;
@@ -295,6 +351,15 @@ impl PipelineBuilder {
         Ok(Pipeline::from(shared))
     }
 
+    /// Builds the pipeline without the checks of [`validate`](Self::validate), and without
+    /// lints. A policy can still refuse its own configuration.
+    pub(super) fn build_without_validation(&self) -> Result<Pipeline, ConfigError> {
+        let event_bus = Arc::new(EventBus::new(&self.name));
+        let seed = self.seed_or_random();
+        let shared = self.assemble(&event_bus, |spec| Policy::new(spec, seed, &event_bus))?;
+        Ok(Pipeline::from(shared))
+    }
+
     /// Validates the builder, then creates each policy with `make_policy`. If validation fails,
     /// `make_policy` is never called.
     pub(super) fn build_shared(
@@ -303,6 +368,17 @@ impl PipelineBuilder {
         make_policy: impl FnMut(&PolicySpec) -> Result<Policy, ConfigError>,
     ) -> Result<Shared, ConfigError> {
         self.validate()?;
+
+        let mut shared = self.assemble(event_bus, make_policy)?;
+        shared.lints = super::lint::lints(&self.specs).into();
+        Ok(shared)
+    }
+
+    fn assemble(
+        &self,
+        event_bus: &Arc<EventBus>,
+        make_policy: impl FnMut(&PolicySpec) -> Result<Policy, ConfigError>,
+    ) -> Result<Shared, ConfigError> {
         let policies: Box<[Policy]> = self
             .specs
             .iter()
@@ -321,7 +397,8 @@ impl PipelineBuilder {
             retrier: policies.iter().find_map(Policy::as_retrier).cloned(),
             policies,
             idempotent: self.idempotency == Idempotency::Idempotent,
-            lints: super::lint::lints(&self.specs).into(),
+            error_classifiers: self.error_classifiers.clone(),
+            lints: Box::default(),
         })
     }
 

@@ -106,7 +106,7 @@ impl<'p, K> CallBuilder<'p, K> {
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let backoff = Duration::from_millis(10);
     /// let shop = Pipeline::builder("shop")
-    ///     .retry(RetryConfig::constant(backoff).jitter(Jitter::None))
+    ///     .non_idempotent().retry(RetryConfig::constant(backoff).jitter(Jitter::None))
     ///     .build()?;
     /// let mut responses = [Err(Busy { retry_after: Duration::from_secs(2) }), Ok(7)].into_iter();
     /// let start = Instant::now();

@@ -134,6 +134,7 @@ impl Pipeline {
     where
         F: FnMut(MutGuard<'a, C>) -> Fut,
         Fut: Future<Output = Result<T, E>>,
+        E: 'static,
     {
         self.call_builder().call_mut(client, make_attempt)
     }

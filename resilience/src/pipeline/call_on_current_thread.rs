@@ -63,6 +63,7 @@ impl Pipeline {
     pub fn call_sync<F, T, E>(&self, operation: F) -> Result<T, CallError<E>>
     where
         F: FnMut() -> Result<T, E>,
+        E: 'static,
     {
         self.call_builder().call_sync(operation)
     }

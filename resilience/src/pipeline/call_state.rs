@@ -16,7 +16,7 @@ use crate::call_effect::Outcome;
 use crate::classification::Classification;
 use crate::clock::CachedNow;
 use crate::deadline::{Deadline, ScopeGuard};
-use crate::retry::{Decision, FailedAttempt, Retrier};
+use crate::retry::{Decision, FailedAttempt, GiveUpReason, Retrier};
 
 /// A call's progress through a pipeline: its permits, options, attempt count and stage. It does not
 /// depend on the call's generic types.
@@ -31,6 +31,8 @@ pub(super) struct CallState {
     pub(super) attempts: u32,
     /// Whether any attempt finished with an unknown outcome.
     any_outcome_unknown: bool,
+    /// Why the retry policy ended the call, once it has.
+    pub(super) give_up_reason: Option<GiveUpReason>,
     pub(super) stage: Stage,
 }
 
@@ -87,6 +89,7 @@ impl CallState {
             options,
             attempts: 0,
             any_outcome_unknown: false,
+            give_up_reason: None,
             stage: Stage::Admitting,
         }
     }
@@ -448,6 +451,7 @@ impl CallState {
             }
             Decision::GiveUp(reason) => {
                 shared.event_bus.emit_gave_up(reason);
+                self.give_up_reason = Some(reason);
                 None
             }
         }
@@ -483,6 +487,7 @@ impl CallState {
             retry_after: rejection.retry_after,
             attempts: self.attempts,
             remaining: Deadline::current().map(Deadline::remaining),
+            give_up_reason: self.give_up_reason,
             outcome: self.combined_outcome(Outcome::Refused),
             source: None,
         }

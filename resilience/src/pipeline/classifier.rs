@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::classification::Classification;
+use crate::error_classifiers::ErrorClassifiers;
 
 /// A classifier that maps the result of an attempt to a [`Classification`].
 ///
@@ -20,17 +21,32 @@ pub trait Classify<T, E> {
         let _ = result;
         None
     }
+
+    /// Returns the classification of `result` in a pipeline that has the given classifiers.
+    #[doc(hidden)]
+    #[inline]
+    fn classify_in(&self, _: &ErrorClassifiers, result: &Result<T, E>) -> Classification {
+        self.classify(result)
+    }
 }
 
-/// The default classifier: `Ok` is a success and `Err` is a failure with an unknown outcome. See
-/// [`Classification::from_result`].
+/// The classifier of a call that has none of its own: `Ok` is a success, and the pipeline's
+/// [`fails_when`](super::PipelineBuilder::fails_when) decides about an `Err`. By default, that is a
+/// failure with an unknown outcome.
+///
+/// The pipeline selects its rule by the type of the error, which therefore must be `'static`.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Unclassified;
 
-impl<T, E> Classify<T, E> for Unclassified {
+impl<T, E: 'static> Classify<T, E> for Unclassified {
     #[inline]
     fn classify(&self, result: &Result<T, E>) -> Classification {
         Classification::from_result(result)
+    }
+
+    #[inline]
+    fn classify_in(&self, classifiers: &ErrorClassifiers, result: &Result<T, E>) -> Classification {
+        classifiers.classify(result)
     }
 }
 
@@ -59,5 +75,9 @@ where
 
     fn retry_after(&self, result: &Result<T, E>) -> Option<Duration> {
         (self.extract)(result)
+    }
+
+    fn classify_in(&self, classifiers: &ErrorClassifiers, result: &Result<T, E>) -> Classification {
+        self.classifier.classify_in(classifiers, result)
     }
 }

@@ -11,6 +11,7 @@ use crate::adaptive::LimitExceeded;
 use crate::breaker::BreakerState;
 use crate::bulkhead;
 use crate::call_effect::Outcome;
+use crate::retry::GiveUpReason;
 use crate::shed::ShedReason;
 use crate::throttle::Throttled;
 
@@ -33,6 +34,8 @@ pub struct Rejected {
     /// The time that was left until the caller's [deadline](crate::Deadline) at the rejection, if
     /// there is one.
     pub remaining: Option<Duration>,
+    /// Why the pipeline's retry policy made no further attempt, if it was asked for one.
+    pub give_up_reason: Option<GiveUpReason>,
     pub(super) outcome: Outcome,
     /// The failure of the attempt before a rejected retry. It is behind a thin pointer, to keep
     /// `Rejected` small.
@@ -142,7 +145,8 @@ impl fmt::Display for RejectReason {
 }
 
 impl Rejected {
-    /// Returns the name of the pipeline that rejected the call or timed it out.
+    /// Returns the name of the pipeline that rejected the call or timed it out. It is empty if the
+    /// policy was used without a pipeline.
     #[must_use]
     pub fn pipeline(&self) -> &str {
         &self.pipeline
@@ -172,20 +176,35 @@ impl Rejected {
 
 impl fmt::Display for Rejected {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            pipeline, reason, ..
-        } = self;
-        write!(f, "call through pipeline {pipeline:?} failed: {reason}")?;
+        match self.pipeline() {
+            "" => write!(f, "call failed: {}", self.reason)?,
+            name => write!(f, "call through pipeline {name:?} failed: {}", self.reason)?,
+        }
 
         if self.attempts > 0 {
             write!(f, " (attempts: {})", self.attempts)?;
         }
 
-        match self.retry_after {
-            Some(delay) => write!(f, "; retry after {delay:?}"),
-            None => Ok(()),
+        if let Some(delay) = self.retry_after {
+            write!(f, "; retry after {delay:?}")?;
         }
+
+        write_give_up_reason(f, self.give_up_reason)
     }
+}
+
+/// Ends an error's message with the reason why the call was not retried.
+fn write_give_up_reason(f: &mut fmt::Formatter<'_>, reason: Option<GiveUpReason>) -> fmt::Result {
+    let explanation = match reason {
+        // The message already names the rejection.
+        None | Some(GiveUpReason::RejectedByPipeline) => return Ok(()),
+        Some(GiveUpReason::NotRetryable) => "it may have had an effect, and is not idempotent",
+        Some(GiveUpReason::AttemptsExhausted) => "`max_attempts` is reached",
+        Some(GiveUpReason::MaxElapsedExceeded) => "`max_elapsed` is reached",
+        Some(GiveUpReason::DeadlineTooNear) => "its timeout or deadline leaves no time",
+        Some(GiveUpReason::BudgetExhausted) => "the pipeline's retry budget is used up",
+    };
+    write!(f, "; no further attempt, because {explanation}")
 }
 
 impl Error for Rejected {
@@ -201,6 +220,7 @@ impl PartialEq for Rejected {
             && self.retry_after == other.retry_after
             && self.attempts == other.attempts
             && self.remaining == other.remaining
+            && self.give_up_reason == other.give_up_reason
             && self.outcome == other.outcome
     }
 }
@@ -215,9 +235,10 @@ impl Eq for Rejected {}
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CallError<E> {
-    /// The last attempt failed. Holds that attempt's error and the outcome of the call. The message
-    /// and the source are those of the error.
-    Inner(E, Outcome),
+    /// The last attempt failed. Holds that attempt's error, the outcome of the call, and its
+    /// [`give_up_reason`](Self::give_up_reason). The message is that of the error, followed by the
+    /// reason. The source is that of the error.
+    Inner(E, Outcome, Option<GiveUpReason>),
     /// A policy rejected the call, or a timeout expired.
     ///
     /// If that happened between attempts, the second field holds the last attempt's error, which is
@@ -232,8 +253,18 @@ impl<E> CallError<E> {
     #[must_use]
     pub const fn outcome(&self) -> Outcome {
         match self {
-            Self::Inner(_, outcome) => *outcome,
+            Self::Inner(_, outcome, _) => *outcome,
             Self::Rejected(rejected, _) => rejected.outcome(),
+        }
+    }
+
+    /// Returns why the retry policy made no further attempt. Returns `None` if it was not asked for
+    /// one: the pipeline has no retry, the error is not a failure, or the request cannot be copied.
+    #[must_use]
+    pub const fn give_up_reason(&self) -> Option<GiveUpReason> {
+        match self {
+            Self::Inner(_, _, reason) => *reason,
+            Self::Rejected(rejected, _) => rejected.give_up_reason,
         }
     }
 
@@ -241,7 +272,7 @@ impl<E> CallError<E> {
     #[must_use]
     pub const fn inner(&self) -> Option<&E> {
         match self {
-            Self::Inner(error, _) => Some(error),
+            Self::Inner(error, ..) => Some(error),
             Self::Rejected(..) => None,
         }
     }
@@ -260,8 +291,8 @@ impl<E> CallError<E> {
     /// source of a [`Rejected`] must be `Send` and `Sync`.
     ///
     /// A rejection is converted with `From<Rejected>`, with the last attempt's error as its source.
-    /// The outcome of an inner error is discarded, so read [`outcome`](Self::outcome) first if you
-    /// need it.
+    /// An inner error is returned as it is, without its [`outcome`](Self::outcome) and
+    /// [`give_up_reason`](Self::give_up_reason).
     ///
     /// # Examples
     ///
@@ -286,7 +317,7 @@ impl<E> CallError<E> {
         E: From<Rejected> + Into<Box<dyn Error + Send + Sync>> + 'static,
     {
         match self {
-            Self::Inner(error, _) => error,
+            Self::Inner(error, ..) => error,
             Self::Rejected(rejected, last_error) => {
                 rejected.with_source(last_error.map(box_error)).into()
             }
@@ -298,7 +329,7 @@ impl<E> CallError<E> {
     #[cold]
     pub(super) fn rejected_retry(mut rejected: Rejected, previous: Self) -> Self {
         let (mut previous, last_error) = match previous {
-            Self::Inner(error, _) => return Self::Rejected(rejected, Some(error)),
+            Self::Inner(error, ..) => return Self::Rejected(rejected, Some(error)),
             Self::Rejected(previous, last_error) => (previous, last_error),
         };
 
@@ -331,7 +362,7 @@ impl<E> CallErrorExt<E> for CallError<E> {
         on_rejected: impl FnOnce(Rejected, Option<E>) -> T,
     ) -> T {
         match self {
-            Self::Inner(error, outcome) => on_inner(error, outcome),
+            Self::Inner(error, outcome, _) => on_inner(error, outcome),
             Self::Rejected(rejected, last_error) => on_rejected(rejected, last_error),
         }
     }
@@ -360,7 +391,10 @@ impl<E> From<Rejected> for CallError<E> {
 impl<E: fmt::Display> fmt::Display for CallError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Inner(error, _) => error.fmt(f),
+            Self::Inner(error, _, reason) => {
+                error.fmt(f)?;
+                write_give_up_reason(f, *reason)
+            }
             Self::Rejected(rejected, _) => rejected.fmt(f),
         }
     }
@@ -369,7 +403,7 @@ impl<E: fmt::Display> fmt::Display for CallError<E> {
 impl<E: Error + 'static> Error for CallError<E> {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
-            Self::Inner(error, _) => error.source(),
+            Self::Inner(error, ..) => error.source(),
             Self::Rejected(_, Some(last_error)) => Some(last_error),
             Self::Rejected(rejected, None) => rejected.source(),
         }

@@ -237,7 +237,7 @@ where
         loop {
             let polled = match (polled.take(), self.state.stage) {
                 (Some(polled), _) => polled,
-                (None, Stage::Running) => self.poll_and_classify(cx),
+                (None, Stage::Running) => self.poll_and_classify(shared, cx),
                 (None, _) => match ready!(self.poll_admission(shared, cx, mode)) {
                     Ok(()) => {
                         if let Some(error) = self.last_error.take() {
@@ -289,7 +289,7 @@ where
         let polled = self.poll_attempts(cx);
         drop(deadline);
 
-        self.classify_result(polled)
+        self.classify_result(shared, polled)
     }
 
     #[inline]
@@ -351,7 +351,7 @@ where
                 }
             }
 
-            polled = self.poll_and_classify(cx);
+            polled = self.poll_and_classify(shared, cx);
         }
     }
 
@@ -363,11 +363,15 @@ where
     }
 
     /// Polls all attempts in flight, and classifies the first result that is ready.
-    fn poll_and_classify(&mut self, cx: &mut Context<'_>) -> Poll<AttemptResult<T, E>> {
+    fn poll_and_classify(
+        &mut self,
+        shared: &Shared,
+        cx: &mut Context<'_>,
+    ) -> Poll<AttemptResult<T, E>> {
         let deadline = self.state.enter_deadline();
         let polled = self.poll_attempts(cx);
         drop(deadline);
-        self.classify_result(polled)
+        self.classify_result(shared, polled)
     }
 
     #[inline]
@@ -380,6 +384,7 @@ where
     #[inline]
     fn classify_result(
         &self,
+        shared: &Shared,
         polled: Poll<FinishedAttempt<Result<T, E>>>,
     ) -> Poll<AttemptResult<T, E>> {
         let FinishedAttempt {
@@ -387,7 +392,9 @@ where
             reached_service,
         } = ready!(polled);
         Poll::Ready(AttemptResult {
-            classification: self.classifier.classify(&result),
+            classification: self
+                .classifier
+                .classify_in(&shared.error_classifiers, &result),
             retry_after: self.classifier.retry_after(&result),
             result,
             reached_service,
@@ -438,7 +445,7 @@ where
             Ok(value) => Ok(value),
             Err(error) => {
                 let outcome = self.state.combined_outcome(classification.outcome());
-                Err(CallError::Inner(error, outcome))
+                Err(CallError::Inner(error, outcome, self.state.give_up_reason))
             }
         };
 

@@ -24,6 +24,7 @@ use super::policy_state::{EvictionCost, Policy};
 use super::reloadable::PolicyGuard;
 use crate::clock::CachedNow;
 use crate::config_error::ConfigError;
+use crate::error_classifiers::ErrorClassifiers;
 use crate::lock_backoff::lock_with_backoff;
 use crate::lru::{LruMap, MAX_KEYS};
 
@@ -69,7 +70,7 @@ use crate::lru::{LruMap, MAX_KEYS};
 /// let shards = KeyedPipeline::<String>::new(builder, 1_000)?;
 ///
 /// let failed = shards.get("north").call(|| async { Err::<u32, _>("down") }).await;
-/// assert!(matches!(failed, Err(CallError::Inner("down", _))));
+/// assert!(matches!(failed, Err(CallError::Inner("down", ..))));
 ///
 /// let rejected = shards.get("north").call(|| async { Ok::<_, &str>(1) }).await;
 /// assert!(matches!(rejected, Err(CallError::Rejected(..))));
@@ -128,6 +129,7 @@ impl<K: Hash + Eq> KeyedPipeline<K> {
             event_bus: Arc::clone(&event_bus),
             policies: Box::new([Policy::TooManyKeys { capacity }]),
             idempotent: false,
+            error_classifiers: ErrorClassifiers::default(),
             lints: Box::default(),
             needs_queue_delay: false,
             needs_start_time: false,

@@ -31,6 +31,7 @@
 //! The guide is `docs/resilience/pipeline.md` in the repository.
 
 mod attempt;
+mod breaker_call;
 mod builder;
 mod call_builder;
 mod call_future;
@@ -53,6 +54,7 @@ mod pipeline;
 mod policy_rejection;
 mod policy_state;
 mod reloadable;
+mod retry_call;
 mod snapshot;
 mod validate;
 
@@ -68,6 +70,7 @@ pub use events::{EventKind, PipelineEvent, PipelineEvents};
 pub use keyed::KeyedPipeline;
 pub use lint::Lint;
 pub use pipeline::Pipeline;
+pub use retry_call::{RetryCall, RetryWhen, retry};
 pub use snapshot::PipelineSnapshot;
 
 #[cfg(test)]

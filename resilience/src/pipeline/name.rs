@@ -21,6 +21,9 @@ enum Repr {
 }
 
 impl PipelineName {
+    /// The empty name, for a policy that is used without a pipeline.
+    pub(super) const NONE: Self = Self(Repr::Inline([0xff; INLINE_CAPACITY]));
+
     pub(super) fn new(name: &Arc<str>) -> Self {
         if name.len() > INLINE_CAPACITY {
             return Self(Repr::Shared(Arc::clone(name)));

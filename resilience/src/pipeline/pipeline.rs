@@ -14,6 +14,7 @@ use super::name::PipelineName;
 use super::policy_state::Policy;
 use super::reloadable::{PolicyGuard, Reloadable};
 use crate::clock::CachedNow;
+use crate::error_classifiers::ErrorClassifiers;
 use crate::retry::Retrier;
 
 /// An ordered list of resilience policies that wraps async calls.
@@ -44,6 +45,8 @@ pub(super) struct Shared {
     pub(super) event_bus: Arc<EventBus>,
     pub(super) policies: Box<[Policy]>,
     pub(super) idempotent: bool,
+    /// Classifies the errors of calls that have no classifier of their own.
+    pub(super) error_classifiers: ErrorClassifiers,
     pub(super) lints: Box<[Lint]>,
     /// Whether a policy needs to know how long a call waited during admission.
     pub(super) needs_queue_delay: bool,
@@ -150,8 +153,9 @@ impl Pipeline {
     /// Executes a call through the policies. `make_attempt` is called once per attempt to create
     /// its future.
     ///
-    /// Every `Err` counts as a failure with an unknown outcome. To classify results differently,
-    /// use [`call_builder`](Self::call_builder).
+    /// Every `Err` counts as a failure with an unknown outcome, unless the pipeline's
+    /// [`fails_when`](PipelineBuilder::fails_when) says otherwise. To classify the results of one
+    /// call differently, use [`call_builder`](Self::call_builder).
     ///
     /// # Errors
     ///
@@ -165,6 +169,7 @@ impl Pipeline {
     where
         F: FnMut() -> Fut,
         Fut: Future<Output = Result<T, E>>,
+        E: 'static,
     {
         CallFuture::new(self, CallOptions::new(), Unclassified, make_attempt)
     }

@@ -100,10 +100,7 @@ impl Policy {
         Ok(match spec {
             PolicySpec::Timeout(timeout) => Self::Timeout(*timeout),
             PolicySpec::AttemptTimeout(timeout) => Self::AttemptTimeout(*timeout),
-            PolicySpec::Retry(config) => {
-                config.validate()?;
-                Self::Retry(Arc::new(Retrier::new(config.clone(), seed)))
-            }
+            PolicySpec::Retry(config) => Self::Retry(Arc::new(Retrier::new(config.clone(), seed))),
             PolicySpec::RateLimit(config) => Self::RateLimit(Arc::new(RateLimiter::new(config)?)),
             PolicySpec::LeasedRateLimit(limiter) => Self::LeasedRateLimit(limiter.clone()),
             PolicySpec::Bulkhead(config) => Self::Bulkhead(Bulkhead::new(config)?),
@@ -122,8 +119,9 @@ impl Policy {
             PolicySpec::Breaker(config) => {
                 let name = spec.name();
                 let event_bus = Arc::clone(event_bus);
-                let breaker =
-                    CircuitBreaker::new(config.clone(), seed)?.on_transition(move |transition| {
+                let breaker = CircuitBreaker::with_seed(config.clone(), seed)?
+                    .in_pipeline(event_bus.pipeline_name())
+                    .on_transition(move |transition| {
                         event_bus.emit_and_log(name, transition.into());
                     });
                 Self::Breaker(Arc::new(breaker))

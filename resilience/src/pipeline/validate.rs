@@ -84,17 +84,11 @@ fn validate_position(
                  outer `rate_limit` with `max_wait`",
             ))
         }
-        PolicySpec::AttemptTimeout(limit)
-            if idempotency == Idempotency::Unspecified && before.iter().any(is_retry) =>
-        {
-            Some(ConfigError::new(
-                "idempotent",
-                &format!(
-                    "retrying after the `attempt_timeout` of {limit:?} may execute a call \
-                     twice; call idempotent() or non_idempotent()"
-                ),
-            ))
-        }
+        PolicySpec::Retry(_) if idempotency == Idempotency::Unspecified => Some(ConfigError::new(
+            "idempotent",
+            "a retry may execute a call twice; call idempotent() if that is safe, or \
+             non_idempotent() to retry only the calls that were refused",
+        )),
         #[cfg(feature = "chaos")]
         PolicySpec::Chaos(_)
             if let Some(other) = after.iter().find(|candidate| !candidate.is_innermost()) =>
@@ -123,7 +117,12 @@ fn validate_hedge(
         ));
     }
 
-    if idempotency == Idempotency::Unspecified {
+    let has_retry = before
+        .iter()
+        .any(|other| matches!(other, PolicySpec::Retry(_)));
+
+    // A retry has already asked for the declaration.
+    if idempotency == Idempotency::Unspecified && !has_retry {
         return Some(ConfigError::new(
             "idempotent",
             "a hedge may execute a call twice; call idempotent(), or call non_idempotent() and \
@@ -131,9 +130,6 @@ fn validate_hedge(
         ));
     }
 
-    let has_retry = before
-        .iter()
-        .any(|other| matches!(other, PolicySpec::Retry(_)));
     if hedge.has_explicit_budget() && has_retry {
         return Some(ConfigError::new(
             "hedge.budget",

@@ -43,6 +43,9 @@ pub struct Registry {
 pub(super) struct Shared {
     #[cfg(feature = "config")]
     pub(super) seed: Option<u64>,
+    /// The classifiers of all pipelines that files define.
+    #[cfg(feature = "config")]
+    pub(super) error_classifiers: crate::error_classifiers::ErrorClassifiers,
     /// The pipelines by name. The lock also serializes configuration changes.
     pub(super) entries: Mutex<BTreeMap<Arc<str>, Entry>>,
 }

@@ -158,7 +158,7 @@ impl Middleware for PipelineMiddleware {
 
         let result = CallFuture::new(pipeline, options, classifier, attempts).await;
         result.map_err(|error| match error {
-            CallError::Inner(error, _) => error,
+            CallError::Inner(error, ..) => error,
             CallError::Rejected(rejected, last_error) => {
                 let last_failure = last_failure.into_inner().map(Error::Reqwest);
                 rejection_error(rejected, last_failure.or(last_error))

@@ -8,8 +8,8 @@ use crate::backoff::{Backoff, Jitter};
 use crate::config_error::ConfigError;
 
 /// The largest `max_attempts` that [`RetryConfig::validate`] accepts. A fault that persists for 100
-/// attempts is not transient. To retry indefinitely, use a monitored loop with a
-/// [`Backoff`](crate::Backoff) instead of a call that blocks its caller.
+/// attempts is not transient. To retry indefinitely, use [`retry`](crate::retry()), which
+/// shares no budget with other calls.
 const MAX_ATTEMPTS: u32 = 100;
 
 /// The default number of attempts, including the first. A transient fault is usually over by the
@@ -68,23 +68,23 @@ impl RetryConfig {
     /// Creates a policy with [exponential backoff](Backoff::exponential). The delay ceiling starts
     /// at the minimum of `range` and doubles up to its maximum.
     pub const fn exponential(range: RangeInclusive<Duration>) -> Self {
-        Self::backoff(Backoff::exponential(range))
+        Self::new(Backoff::exponential(range))
     }
 
     /// Creates a policy with a [constant backoff](Backoff::constant) of up to `delay` before each
     /// retry. A `delay` of zero retries immediately.
     pub const fn constant(delay: Duration) -> Self {
-        Self::backoff(Backoff::constant(delay))
+        Self::new(Backoff::constant(delay))
     }
 
     /// Creates a policy with [Fibonacci backoff](Backoff::fibonacci). The delay ceiling grows from
     /// the minimum of `range` to its maximum.
     pub const fn fibonacci(range: RangeInclusive<Duration>) -> Self {
-        Self::backoff(Backoff::fibonacci(range))
+        Self::new(Backoff::fibonacci(range))
     }
 
     /// Creates a policy with the given `backoff`, for example one with a custom factor.
-    pub const fn backoff(backoff: Backoff) -> Self {
+    pub const fn new(backoff: Backoff) -> Self {
         Self {
             backoff,
             max_attempts: DEFAULT_MAX_ATTEMPTS,
@@ -95,8 +95,14 @@ impl RetryConfig {
         }
     }
 
+    /// Replaces the backoff, including its jitter.
+    pub const fn backoff(mut self, backoff: Backoff) -> Self {
+        self.backoff = backoff;
+        self
+    }
+
     /// Sets how backoff delays are randomized. Default: [`Jitter::Full`], or the jitter of the
-    /// [`Backoff`] passed to [`backoff`](Self::backoff).
+    /// [`Backoff`] passed to [`new`](Self::new).
     pub fn jitter(mut self, jitter: Jitter) -> Self {
         self.backoff = self.backoff.jitter(jitter);
         self
@@ -240,7 +246,7 @@ mod tests {
     #[test]
     fn defaults_match_documentation() {
         let retry = RetryConfig::constant(ms(5));
-        let explicit = RetryConfig::backoff(Backoff::constant(ms(5)).jitter(Jitter::Full))
+        let explicit = RetryConfig::new(Backoff::constant(ms(5)).jitter(Jitter::Full))
             .max_attempts(3)
             .budget(RetryBudgetConfig::ratio(0.2))
             .max_retry_after(Duration::from_secs(30));
@@ -251,21 +257,21 @@ mod tests {
     #[test]
     fn constructors_use_matching_backoff() {
         let range = ms(5)..=ms(90);
-        let expected = RetryConfig::backoff(Backoff::exponential(range.clone()));
+        let expected = RetryConfig::new(Backoff::exponential(range.clone()));
         assert_eq!(RetryConfig::exponential(range.clone()), expected);
-        let expected = RetryConfig::backoff(Backoff::fibonacci(range.clone()));
+        let expected = RetryConfig::new(Backoff::fibonacci(range.clone()));
         assert_eq!(RetryConfig::fibonacci(range), expected);
     }
 
     #[test]
     fn jitter_changes_only_backoff_jitter() {
         let backoff = Backoff::exponential(ms(5)..=ms(90)).factor(3.0);
-        let retry = RetryConfig::backoff(backoff.clone())
+        let retry = RetryConfig::new(backoff.clone())
             .max_attempts(7)
             .jitter(Jitter::Equal);
         assert_eq!(
             retry,
-            RetryConfig::backoff(backoff.jitter(Jitter::Equal)).max_attempts(7)
+            RetryConfig::new(backoff.jitter(Jitter::Equal)).max_attempts(7)
         );
     }
 

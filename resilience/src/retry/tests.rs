@@ -45,7 +45,7 @@ prop_compose! {
             1 => Backoff::fibonacci(a..=b),
             _ => Backoff::constant(a),
         };
-        let retry = RetryConfig::backoff(backoff)
+        let retry = RetryConfig::new(backoff)
             .jitter(jitter)
             .max_attempts(attempts)
             .max_retry_after(max_retry_after)

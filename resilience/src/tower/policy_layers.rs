@@ -25,7 +25,10 @@ impl RetryConfig {
     ///
     /// Returns a [`ConfigError`] if the configuration is invalid.
     pub fn layer(self, name: &str) -> Result<PipelineLayer, ConfigError> {
-        let pipeline = Pipeline::builder(name).retry(self).build()?;
+        let pipeline = Pipeline::builder(name)
+            .non_idempotent()
+            .retry(self)
+            .build()?;
         Ok(pipeline.layer())
     }
 }

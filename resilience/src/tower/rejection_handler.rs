@@ -41,7 +41,7 @@ impl<T, E: Into<Box<dyn Error + Send + Sync>>> RejectionHandler<T, E> for AsBoxe
 
     fn map_result(&self, result: Result<T, CallError<E>>) -> Result<T, Self::Error> {
         result.map_err(|error| match error {
-            CallError::Inner(error, _) => error.into(),
+            CallError::Inner(error, ..) => error.into(),
             CallError::Rejected(rejected, last_error) => rejected.with_source(last_error).into(),
         })
     }
@@ -55,7 +55,7 @@ impl<T, E, F: Fn(Rejected) -> T> RejectionHandler<T, E> for F {
     fn map_result(&self, result: Result<T, CallError<E>>) -> Result<T, E> {
         match result {
             Ok(response) => Ok(response),
-            Err(CallError::Inner(error, _)) => Err(error),
+            Err(CallError::Inner(error, ..)) => Err(error),
             Err(CallError::Rejected(rejected, _)) => Ok(self(rejected)),
         }
     }

@@ -45,7 +45,7 @@ fn retry() -> RetryConfig {
 }
 
 fn retrying() -> Pipeline {
-    let pipeline = Pipeline::builder("shop").retry(retry());
+    let pipeline = Pipeline::builder("shop").non_idempotent().retry(retry());
     pipeline.build().expect("the policies are valid")
 }
 
@@ -133,6 +133,7 @@ async fn connection_refused_counts_as_refused_and_opens_breaker() {
     let closed_address = socket.local_addr().expect("the socket is bound");
     let pipeline = Pipeline::builder("shop")
         .retry(retry())
+        .non_idempotent()
         .circuit_breaker(CircuitBreakerConfig::consecutive_failures(4).open_duration(HOUR));
     let pipeline = pipeline.build().expect("the policies are valid");
     let mut errors = Vec::new();
@@ -141,7 +142,10 @@ async fn connection_refused_counts_as_refused_and_opens_breaker() {
         errors.push(result.expect_err("the port is closed"));
     }
 
-    assert!(matches!(errors[0], CallError::Inner(_, Outcome::Refused)));
+    assert!(matches!(
+        errors[0],
+        CallError::Inner(_, Outcome::Refused, _)
+    ));
     let CallError::Rejected(rejected, _) = &errors[1] else {
         panic!("expected the breaker to reject the second call's retry: {errors:?}");
     };

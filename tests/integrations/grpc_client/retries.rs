@@ -159,7 +159,9 @@ async fn negative_or_malformed_pushback_stops_retries() {
 async fn pushback_replaces_a_longer_or_shorter_backoff_even_if_not_idempotent() {
     let mut server = Server::start();
     for backoff in [Duration::from_millis(1), MINUTE] {
-        let pipeline = Pipeline::builder("echo").retry(retry(backoff));
+        let pipeline = Pipeline::builder("echo")
+            .non_idempotent()
+            .retry(retry(backoff));
         let pipeline = pipeline.non_idempotent().build().unwrap();
         let mut events = pipeline.subscribe();
         let call = unary(&client(&pipeline, server.address), message("a"));

@@ -152,7 +152,9 @@ async fn unprocessed_stream_is_unavailable_and_retried_even_if_not_idempotent() 
         assert_eq!(call.error().await.code(), Code::Unavailable);
 
         let address = faulty_proxy(frames, &server).await;
-        let pipeline = Pipeline::builder("echo").retry(retry(Duration::from_millis(20)));
+        let pipeline = Pipeline::builder("echo")
+            .non_idempotent()
+            .retry(retry(Duration::from_millis(20)));
         let pipeline = pipeline.non_idempotent().build().unwrap();
         let call = unary(&client(&pipeline, address), message("a"));
         server.next().await.reply("b");

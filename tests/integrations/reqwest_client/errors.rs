@@ -126,7 +126,10 @@ fn track_responses<'a>(
 #[tokio::test]
 async fn failed_response_is_dropped_before_the_next_attempt() {
     let server = Server::start(async |_, _| (StatusCode::BAD_GATEWAY, stalled_body())).await;
-    let builder = Pipeline::builder("shop").timeout(LONG).retry(retry());
+    let builder = Pipeline::builder("shop")
+        .timeout(LONG)
+        .non_idempotent()
+        .retry(retry());
     let client = stack(Client::builder()).with(middleware(builder));
     let client = client.with(track_responses).build();
     let token = Arc::new(());
@@ -151,7 +154,12 @@ fn stall_retries<'a>(
 
 #[tokio::test]
 async fn timeout_of_a_retry_has_the_earlier_error() {
-    let middleware = middleware(Pipeline::builder("shop").timeout(MEDIUM).retry(retry()));
+    let middleware = middleware(
+        Pipeline::builder("shop")
+            .timeout(MEDIUM)
+            .non_idempotent()
+            .retry(retry()),
+    );
     let client = stack(Client::builder())
         .with(middleware)
         .with(stall_retries)

@@ -87,7 +87,7 @@ pub(crate) fn stalled_body() -> Body {
 
 /// Returns a builder for a pipeline that makes up to three attempts.
 pub(crate) fn retrying() -> PipelineBuilder {
-    Pipeline::builder("shop").retry(retry())
+    Pipeline::builder("shop").non_idempotent().retry(retry())
 }
 
 pub(crate) fn retry() -> RetryConfig {

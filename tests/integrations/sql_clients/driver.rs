@@ -57,7 +57,7 @@ impl Run {
 
     /// Returns the SQLSTATE of the driver's error, which must be in the chain.
     pub(crate) fn sqlstate(&self) -> Option<String> {
-        let CallError::Inner(error, _) = self.error() else {
+        let CallError::Inner(error, ..) = self.error() else {
             return None;
         };
 

@@ -83,6 +83,7 @@ async fn concurrent_tasks_keep_an_invariant() -> Result<()> {
     let retry = RetryConfig::constant(Duration::from_millis(10)).max_attempts(100);
     let pipeline = Pipeline::builder("db")
         .retry(retry.no_budget())
+        .non_idempotent()
         .circuit_breaker(CircuitBreakerConfig::consecutive_failures(1))
         .build()?;
 
@@ -96,7 +97,7 @@ async fn concurrent_tasks_keep_an_invariant() -> Result<()> {
             loop {
                 match order(&pipeline, &mut driver, &name).await {
                     Ok(count) => counts.push(count),
-                    Err(CallError::Inner(ShopError::SoldOut(_), _)) => return counts,
+                    Err(CallError::Inner(ShopError::SoldOut(_), ..)) => return counts,
                     Err(error) => panic!("{kind:?}: {error:?}"),
                 }
             }

@@ -29,7 +29,7 @@ async fn pipeline_is_shared_by_closure_tower_layer_and_guarded_ref() {
 
     // A failure through the closure opens the circuit breaker for all three.
     let failed = shared.call(|| async { Err::<(), _>("down") }).await;
-    assert!(matches!(failed, Err(CallError::Inner("down", _))));
+    assert!(matches!(failed, Err(CallError::Inner("down", ..))));
 
     let error = guarded.ask(ShopMsg::Count).await.unwrap_err();
     assert_eq!(

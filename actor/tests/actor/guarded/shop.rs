@@ -119,7 +119,7 @@ pub(crate) fn build(builder: PipelineBuilder) -> Pipeline {
 
 /// Returns a pipeline builder with a fixed seed, so that runs are reproducible.
 pub(crate) fn pipeline_builder() -> PipelineBuilder {
-    Pipeline::builder("shop").seed(1)
+    Pipeline::builder("shop").non_idempotent().seed(1)
 }
 
 pub(crate) fn retry_pipeline() -> Pipeline {

@@ -19,6 +19,7 @@ pub fn pipeline() -> Result<Pipeline, ConfigError> {
     Pipeline::builder("inventory")
         .timeout(Duration::from_secs(20))
         .retry(RetryConfig::exponential(backoff).max_attempts(10))
+        .non_idempotent()
         .build()
 }
 

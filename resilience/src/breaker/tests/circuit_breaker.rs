@@ -10,7 +10,7 @@ use super::*;
 use crate::breaker::{BreakerState, CircuitBreaker, ManualControl, Window};
 
 fn breaker(config: CircuitBreakerConfig) -> CircuitBreaker {
-    CircuitBreaker::new(config, 1).expect("the config is valid")
+    CircuitBreaker::with_seed(config, 1).expect("the config is valid")
 }
 
 fn record_calls(breaker: &CircuitBreaker, classification: Classification, times: usize) {

@@ -61,7 +61,7 @@ struct Harness {
 impl Harness {
     fn new(config: CircuitBreakerConfig, seed: u64) -> Self {
         Self {
-            breaker: CircuitBreaker::new(config.clone(), seed).expect("the config is valid"),
+            breaker: CircuitBreaker::with_seed(config.clone(), seed).expect("the config is valid"),
             core: BreakerCore::new(config),
             rng: ChaCha8Rng::seed_from_u64(seed),
             origin: Instant::now(),

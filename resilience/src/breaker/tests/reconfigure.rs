@@ -99,7 +99,7 @@ async fn enabling_slow_calls_times_only_new_calls() {
     let count_based = CircuitBreakerConfig::failure_rate(1.0)
         .window(Window::calls(10))
         .min_calls(1);
-    let breaker = CircuitBreaker::new(count_based.clone(), 1).expect("the config is valid");
+    let breaker = CircuitBreaker::with_seed(count_based.clone(), 1).expect("the config is valid");
     let before = breaker.try_acquire().expect("the breaker is closed");
     let slow = count_based.slow_calls(ms(100), 1.0);
     breaker.reconfigure(slow).expect("the config is valid");
@@ -127,7 +127,7 @@ async fn enabling_slow_calls_times_only_new_calls() {
 
 #[test]
 fn invalid_config_leaves_breaker_unchanged() {
-    let breaker = CircuitBreaker::new(two_failure_config(), 1).expect("the config is valid");
+    let breaker = CircuitBreaker::with_seed(two_failure_config(), 1).expect("the config is valid");
     let before = format!("{breaker:?}");
     breaker
         .reconfigure(CircuitBreakerConfig::failure_rate(0.0))

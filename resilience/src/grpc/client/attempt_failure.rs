@@ -146,7 +146,9 @@ impl Failure {
 /// Converts the pipeline's error to the gRPC `Status` that the caller receives.
 pub(super) fn into_status(error: CallError<Failure>) -> Status {
     let error = match error {
-        CallError::Inner(failure, outcome) => CallError::Inner(failure.status, outcome),
+        CallError::Inner(failure, outcome, reason) => {
+            CallError::Inner(failure.status, outcome, reason)
+        }
         CallError::Rejected(rejected, last) => {
             CallError::Rejected(rejected, last.map(|failure| failure.status))
         }

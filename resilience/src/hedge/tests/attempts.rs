@@ -101,8 +101,8 @@ async fn first_success_wins() {
 #[tokio::test(start_paused = true)]
 async fn failure_starts_next_attempt_at_once_and_ends_call_only_if_none_is_left() {
     let pipeline = build(builder().hedge(hedge()));
-    let failed = |outcome| Err(CallError::Inner("busy", outcome));
-    let not_found = || Err(CallError::Inner("not found", Outcome::Done));
+    let failed = |outcome| Err(CallError::Inner("busy", outcome, None));
+    let not_found = || Err(CallError::Inner("not found", Outcome::Done, None));
     let busy = |elapsed| (elapsed, Err("busy"));
     let cases = [
         (&[busy(5), (5, Ok(2))][..], Ok(2), 2, 10),
@@ -457,7 +457,7 @@ impl MakeAttempt<u32, &'static str> for UnsentAttempts {
 async fn unsent_attempts_have_refused_outcome() {
     let pipeline = build(builder().hedge(HedgeConfig::delay(ms(20))));
     let call = CallFuture::new(&pipeline, CallOptions::new(), Unclassified, UnsentAttempts);
-    let error = CallError::Inner("no connection", Outcome::Refused);
+    let error = CallError::Inner("no connection", Outcome::Refused, None);
     assert_eq!(call.await, Err(error));
 }
 
@@ -481,7 +481,7 @@ proptest! {
         let (result, started, elapsed) = runtime.block_on(call(&pipeline, &attempts));
         let (expected, expected_started, at) = simulate(&attempts, delay);
         let result = result.map_err(|error| match error {
-            CallError::Inner(error, _) => error,
+            CallError::Inner(error, ..) => error,
             CallError::Rejected(rejected, _) => panic!("{rejected}"),
         });
         prop_assert_eq!((result, started, elapsed), (expected, expected_started, ms(at)));

@@ -138,7 +138,7 @@ async fn nested_pipeline_wait_ends_at_outer_timeout() {
     // If the inner deadline is earlier than the outer timeout, the inner pipeline rejects the call.
     let call = || Deadline::after(ms(50)).scope(inner.call(|| async { ServiceResult::Ok(7) }));
     match outer.call(call).await {
-        Err(CallError::Inner(inner, _)) => assert_eq!(
+        Err(CallError::Inner(inner, ..)) => assert_eq!(
             expect_rejected(Err(inner)).reason,
             RejectReason::DeadlineExceeded
         ),

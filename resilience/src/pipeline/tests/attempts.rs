@@ -15,7 +15,7 @@ fn build(builder: PipelineBuilder) -> Pipeline {
 }
 
 fn builder() -> PipelineBuilder {
-    Pipeline::builder("told")
+    Pipeline::builder("told").non_idempotent()
 }
 
 #[tokio::test(start_paused = true)]
@@ -149,7 +149,14 @@ async fn retry_after_delays_retry_and_extends_breaker_open_time() {
 
     let call = call.retry_after(|result: &ServiceResult| result.is_err().then_some(ms(3_000)));
     let result = call.call(|| async { ServiceResult::Err("busy") }).await;
-    assert_eq!(result, Err(CallError::Inner("busy", Outcome::Refused)));
+    assert_eq!(
+        result,
+        Err(CallError::Inner(
+            "busy",
+            Outcome::Refused,
+            Some(GiveUpReason::AttemptsExhausted)
+        ))
+    );
     assert_eq!(start.elapsed(), ms(3_010), "retry_after plus the backoff");
 
     let next = pipeline.call_builder().timeout(ms(100));
@@ -171,6 +178,6 @@ async fn final_done_outcome_overrides_earlier_unknown() {
         let first = attempt.number() == 1;
         async move { ServiceResult::Err(if first { "lost" } else { "not found" }) }
     });
-    let expected = CallError::Inner("not found", Outcome::Done);
+    let expected = CallError::Inner("not found", Outcome::Done, None);
     assert_eq!(result.await, Err(expected));
 }

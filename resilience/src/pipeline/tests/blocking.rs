@@ -325,6 +325,7 @@ fn call_after_runtime_shutdown_is_refused() {
     let pipeline = Pipeline::builder("db")
         .timeout(ms(1_000))
         .retry(retry())
+        .non_idempotent()
         .circuit_breaker(CircuitBreakerConfig::consecutive_failures(1));
     let pipeline = limited(pipeline, 1).build().unwrap();
     let rejected = expect_rejected(handle.block_on(probe(&pipeline)));
@@ -354,7 +355,11 @@ async fn shutdown_while_another_hedged_attempt_runs_has_an_unknown_outcome() {
 
 #[tokio::test(start_paused = true)]
 async fn classifier_decides_which_results_are_retried() {
-    let pipeline = Pipeline::builder("db").retry(retry()).build().unwrap();
+    let pipeline = Pipeline::builder("db")
+        .non_idempotent()
+        .retry(retry())
+        .build()
+        .unwrap();
     let attempts = AtomicUsize::new(0);
     let operation = move || match attempts.fetch_add(1, Ordering::SeqCst) {
         0 => Err("busy"),
@@ -371,7 +376,7 @@ async fn classifier_decides_which_results_are_retried() {
     });
 
     let result = task.await.unwrap();
-    assert_eq!(result, Err(CallError::Inner("syntax", Outcome::Done)));
+    assert_eq!(result, Err(CallError::Inner("syntax", Outcome::Done, None)));
 }
 
 #[tokio::test]

@@ -21,7 +21,9 @@ impl Client {
 }
 
 fn retrying() -> PipelineBuilder {
-    let builder = Pipeline::builder("shop").retry(RetryConfig::constant(ms(10)));
+    let builder = Pipeline::builder("shop")
+        .non_idempotent()
+        .retry(RetryConfig::constant(ms(10)));
     builder.attempt_timeout(ms(100)).idempotent()
 }
 
@@ -51,7 +53,10 @@ async fn call_is_not_hedged() {
 async fn guard_that_outlives_its_attempt_prevents_retry() {
     let pipeline = retrying().build().unwrap();
     let mut attempts = 0;
-    let call = pipeline.call_mut(&mut attempts, async |mut attempts| {
+    let call_builder = pipeline
+        .call_builder()
+        .classify(Classification::from_result);
+    let call = call_builder.call_mut(&mut attempts, async |mut attempts| {
         *attempts += 1;
         Err::<(), _>(attempts)
     });

@@ -171,7 +171,9 @@ async fn late_attempt_is_neither_interrupted_nor_hedged_nor_retried() {
             late
         });
 
-        let expected = late.map_err(|error| CallError::Inner(error, Outcome::Unknown));
+        let expected = late.map_err(|error| {
+            CallError::Inner(error, Outcome::Unknown, Some(GiveUpReason::DeadlineTooNear))
+        });
         assert_eq!((result, attempts), (expected, 1));
     }
 }

@@ -55,7 +55,10 @@ async fn classifier_decides_what_breaker_counts_as_failure() {
         let response = response
             .call(|| async { ServiceResult::Err("not found") })
             .await;
-        assert_eq!(response, Err(CallError::Inner("not found", Outcome::Done)));
+        assert_eq!(
+            response,
+            Err(CallError::Inner("not found", Outcome::Done, None))
+        );
     }
 
     for _ in 0..2 {

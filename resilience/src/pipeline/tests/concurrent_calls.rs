@@ -57,7 +57,7 @@ async fn failures_within_one_instant_open_a_time_window() {
     let config = CircuitBreakerConfig::failure_rate(0.5)
         .window(Window::time(Duration::from_secs(10)))
         .min_calls(10);
-    let breaker = CircuitBreaker::new(config, 1).expect("the config is valid");
+    let breaker = CircuitBreaker::with_seed(config, 1).expect("the config is valid");
     let call = |classification| {
         let permit = breaker.try_acquire();
         permit

@@ -4,6 +4,7 @@ use std::error::Error;
 use std::io;
 
 use super::*;
+use crate::retry::RetryBudgetConfig;
 use crate::{Jitter, RetryConfig};
 
 #[derive(Debug, thiserror::Error)]
@@ -132,10 +133,10 @@ async fn rejected_retry_carries_timeout_of_last_attempt() {
 #[tokio::test(start_paused = true)]
 async fn failed_attempt_releases_its_resources_before_next_attempt() {
     let pipeline = retrying().attempt_timeout(ms(5_000)).build().unwrap();
-    let pool = tokio::sync::Semaphore::new(1);
+    let pool = std::sync::Arc::new(tokio::sync::Semaphore::new(1));
     let reached = Cell::new(0);
     let get = || async {
-        let connection = pool.acquire().await.unwrap();
+        let connection = pool.clone().acquire_owned().await.unwrap();
         reached.set(reached.get() + 1);
         Err::<(), _>(connection)
     };
@@ -157,4 +158,43 @@ async fn call_dropped_during_backoff_drops_last_error() {
 
     drop(call);
     assert_eq!(std::rc::Rc::strong_count(&error), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn error_says_why_there_was_no_further_attempt() {
+    let retry = || RetryConfig::constant(ms(10)).jitter(Jitter::None);
+    let shop = || Pipeline::builder("shop").idempotent();
+    let small_budget = RetryBudgetConfig::ratio(0.0).min_per_second(1);
+    let cases = [
+        (shop().retry(retry()), "`max_attempts` is reached"),
+        (
+            shop().retry(retry().max_elapsed(ms(5))),
+            "`max_elapsed` is reached",
+        ),
+        (
+            shop().timeout(ms(5)).retry(retry()),
+            "its timeout or deadline leaves no time",
+        ),
+        (
+            shop().retry(retry().budget(small_budget)),
+            "the pipeline's retry budget is used up",
+        ),
+        (
+            shop().retry(retry()).non_idempotent(),
+            "it may have had an effect, and is not idempotent",
+        ),
+    ];
+
+    for (builder, reason) in cases {
+        let ending = format!("; no further attempt, because {reason}");
+
+        let pipeline = builder.clone().build().unwrap();
+        let failed = pipeline.call(|| async { ServiceResult::Err("down") }).await;
+        assert_eq!(failed.unwrap_err().to_string(), format!("down{ending}"));
+
+        let pipeline = builder.attempt_timeout(ms(1)).build().unwrap();
+        let timed_out = pipeline.call(pending::<ServiceResult>).await.unwrap_err();
+        assert!(timed_out.to_string().ends_with(&ending), "{timed_out}");
+        assert!(timed_out.give_up_reason().is_some());
+    }
 }

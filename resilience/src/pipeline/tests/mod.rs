@@ -11,6 +11,7 @@ mod cancellation;
 mod combinations;
 mod concurrent_calls;
 mod defaults;
+mod error_classifiers;
 mod errors;
 mod keyed;
 mod lints;
@@ -21,6 +22,7 @@ mod rate_limit;
 mod retries;
 mod try_now;
 mod validation;
+mod without_a_pipeline;
 
 use std::cell::Cell;
 use std::future::pending;
@@ -33,6 +35,7 @@ use crate::breaker::{BreakerState, CircuitBreakerConfig, HalfOpen};
 use crate::call_effect::Outcome;
 use crate::classification::Classification;
 use crate::deadline::Deadline;
+use crate::retry::GiveUpReason;
 use crate::test_support::ms;
 
 type ServiceResult = Result<u32, &'static str>;
@@ -76,6 +79,9 @@ async fn is_admitted(pipeline: &Pipeline) -> bool {
 async fn fail(pipeline: &Pipeline, times: usize) {
     for _ in 0..times {
         let failed = pipeline.call(|| async { ServiceResult::Err("down") }).await;
-        assert_eq!(failed, Err(CallError::Inner("down", Outcome::Unknown)));
+        assert!(
+            matches!(failed, Err(CallError::Inner("down", Outcome::Unknown, _))),
+            "{failed:?}"
+        );
     }
 }

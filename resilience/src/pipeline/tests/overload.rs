@@ -18,7 +18,7 @@ fn build(builder: PipelineBuilder) -> Pipeline {
 
 /// Returns a seeded builder, so that runs are reproducible.
 fn builder() -> PipelineBuilder {
-    Pipeline::builder("overloaded").seed(1)
+    Pipeline::builder("overloaded").non_idempotent().seed(1)
 }
 
 async fn call(pipeline: &Pipeline, work: Duration) -> Result<u32, CallError<&'static str>> {
@@ -109,7 +109,11 @@ async fn queue_delay_is_reset_for_each_retry() {
     });
     assert_eq!(
         result.await,
-        Err(CallError::Inner("down", Outcome::Unknown))
+        Err(CallError::Inner(
+            "down",
+            Outcome::Unknown,
+            Some(GiveUpReason::AttemptsExhausted)
+        ))
     );
     assert_eq!((calls.get(), start.elapsed()), (5, ms(2_000)));
 }

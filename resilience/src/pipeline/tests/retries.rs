@@ -25,7 +25,7 @@ fn build(builder: PipelineBuilder) -> Pipeline {
 }
 
 fn builder() -> PipelineBuilder {
-    Pipeline::builder("again")
+    Pipeline::builder("again").non_idempotent()
 }
 
 /// Makes one call whose attempts return `responses` in order, repeating the last. Returns the
@@ -59,14 +59,24 @@ async fn refused_attempt_is_retried_after_backoff() {
         "the last response is returned unchanged"
     );
 
-    let error = CallError::Inner("busy", Outcome::Refused);
+    let error = CallError::Inner(
+        "busy",
+        Outcome::Refused,
+        Some(GiveUpReason::AttemptsExhausted),
+    );
     let result = call_scripted(&pipeline, &[Err("busy")]).await;
     assert_eq!(result, (Err(error), 3, ms(20)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn unknown_outcome_is_retried_only_if_idempotent() {
-    let unknown = || Err(CallError::Inner("lost", Outcome::Unknown));
+    let unknown = || {
+        Err(CallError::Inner(
+            "lost",
+            Outcome::Unknown,
+            Some(GiveUpReason::NotRetryable),
+        ))
+    };
     let non_idempotent = build(builder().retry(retry()));
     assert_eq!(
         call_scripted(&non_idempotent, &[Err("lost"), Ok(7)]).await,
@@ -120,7 +130,14 @@ async fn attempt_timeout_and_call_timeout_apply_independently() {
     });
 
     let error = slow.await.expect_err("all three attempts fail");
-    assert_eq!(error, CallError::Inner("slow", Outcome::Unknown));
+    assert_eq!(
+        error,
+        CallError::Inner(
+            "slow",
+            Outcome::Unknown,
+            Some(GiveUpReason::DeadlineTooNear)
+        )
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -249,6 +266,7 @@ async fn jitter_is_deterministic_only_with_same_seed() {
 async fn conflict_is_retried_and_is_neither_a_failure_nor_a_success() {
     let pipeline = Pipeline::builder("shop")
         .retry(RetryConfig::constant(ms(1)))
+        .non_idempotent()
         .circuit_breaker(sensitive_breaker())
         .build()
         .unwrap();
@@ -262,7 +280,11 @@ async fn conflict_is_retried_and_is_neither_a_failure_nor_a_success() {
     });
     assert_eq!(
         call.await,
-        Err(CallError::Inner("deadlock", Outcome::Refused))
+        Err(CallError::Inner(
+            "deadlock",
+            Outcome::Refused,
+            Some(GiveUpReason::AttemptsExhausted)
+        ))
     );
     assert_eq!(attempts.get(), 3);
 

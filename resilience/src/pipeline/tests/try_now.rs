@@ -14,7 +14,9 @@ fn retrying() -> PipelineBuilder {
     let retry = RetryConfig::constant(ms(10))
         .jitter(Jitter::None)
         .no_budget();
-    Pipeline::builder("now").retry(retry.max_attempts(5))
+    Pipeline::builder("now")
+        .non_idempotent()
+        .retry(retry.max_attempts(5))
 }
 
 #[test]

@@ -50,7 +50,7 @@ fn incompatible_policies_fail_validation() {
     let policy = "circuit_breaker";
     assert_eq!(build_error(misordered).key(), policy);
 
-    let unspecified = || builder().retry(retry()).attempt_timeout(attempt_timeout);
+    let unspecified = || builder().retry(retry());
     assert_eq!(build_error(unspecified()).key(), "idempotent");
     assert!(unspecified().idempotent().build().is_ok());
     assert!(unspecified().non_idempotent().build().is_ok());
@@ -118,7 +118,7 @@ fn invalid_policy_config_fails_validation() {
     let zero = builder().attempt_timeout(ms(0));
     assert_eq!(build_error(zero).key(), policy);
 
-    let invalid = builder().retry(retry().max_attempts(0));
+    let invalid = builder().idempotent().retry(retry().max_attempts(0));
     assert_eq!(build_error(invalid).key(), "retry.max_attempts");
 
     let invalid = builder().circuit_breaker(CircuitBreakerConfig::consecutive_failures(0));

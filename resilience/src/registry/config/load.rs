@@ -9,6 +9,8 @@ use super::document::{self, Instances};
 use super::error::ConfigFileError;
 use super::read_file;
 use super::watcher::ConfigWatcher;
+use crate::classification::Classification;
+use crate::error_classifiers::from_predicate;
 use crate::pipeline::Pipeline;
 use crate::registry::Registry;
 use crate::registry::registry::{Entry, Shared};
@@ -32,6 +34,22 @@ impl Registry {
         Self {
             shared: Arc::new(shared),
         }
+    }
+
+    /// Says which errors of type `E` are failures, for all pipelines that this registry has loaded
+    /// from files or will load. See
+    /// [`PipelineBuilder::fails_when`](crate::pipeline::PipelineBuilder::fails_when).
+    pub fn fails_when<E: 'static>(&self, is_failure: impl Fn(&E) -> bool + Send + Sync + 'static) {
+        self.classify_errors(from_predicate(is_failure));
+    }
+
+    /// Like [`fails_when`](Self::fails_when), but `classify` also says whether a failure may have
+    /// had an effect.
+    pub fn classify_errors<E: 'static>(
+        &self,
+        classify: impl Fn(&E) -> Classification + Send + Sync + 'static,
+    ) {
+        self.shared.error_classifiers.insert(classify);
     }
 
     /// Loads the configuration file at `path` and returns the changes. On the first load, every
@@ -140,6 +158,7 @@ impl Registry {
                 Some(seed) => instance.builder.seed(seed),
                 None => instance.builder,
             };
+            let builder = builder.with_error_classifiers(self.shared.error_classifiers.clone());
 
             let already_validated = "the policies were validated during parsing";
             match entries.get_mut(&name) {

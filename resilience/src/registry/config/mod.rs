@@ -10,6 +10,7 @@
 //! let config = r#"
 //!     [instances.inventory]
 //!     retry = { max_attempts = 3 }
+//!     idempotent = false
 //! "#;
 //!
 //! let changes = Registry::new().load_str("pipelines.toml", config)?;

@@ -38,6 +38,7 @@ async fn open_breaker_stays_open_across_updates() {
         .open_duration(ms(50));
     let outer_policies = builder()
         .timeout(ms(700))
+        .non_idempotent()
         .retry(RetryConfig::constant(ms(5)).max_attempts(1));
 
     for breaker in [breaker, other] {

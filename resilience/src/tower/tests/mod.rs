@@ -37,7 +37,7 @@ fn retrying() -> PipelineBuilder {
     let retry = RetryConfig::constant(ms(10))
         .jitter(Jitter::None)
         .no_budget();
-    Pipeline::builder("shop").retry(retry)
+    Pipeline::builder("shop").non_idempotent().retry(retry)
 }
 
 fn classify_errors_as_refused(result: &ServiceResult) -> Classification {

@@ -130,7 +130,7 @@ async fn readiness_error_is_treated_as_refused() {
     let error = service.oneshot(7).await;
     assert_eq!(
         error,
-        Err(CallError::Inner("no connection", Outcome::Refused))
+        Err(CallError::Inner("no connection", Outcome::Refused, None))
     );
 }
 

@@ -1,6 +1,7 @@
 //! Tests for request cloning and per-request call options.
 
 use super::*;
+use crate::retry::GiveUpReason;
 
 /// A request that counts how often it is cloned.
 #[derive(Debug)]
@@ -140,7 +141,14 @@ async fn call_options_are_derived_per_request() {
     for (method, expected) in [("GET", 3), ("POST", 1)] {
         calls.set(0);
         let result = service.clone().oneshot(method).await;
-        assert_eq!(result, Err(CallError::Inner("lost", Outcome::Unknown)));
+        assert_eq!(
+            result,
+            Err(CallError::Inner(
+                "lost",
+                Outcome::Unknown,
+                Some(GiveUpReason::NotRetryable)
+            ))
+        );
         assert_eq!(calls.get(), expected, "{method}");
     }
 }

@@ -22,7 +22,10 @@ async fn services_from_one_layer_share_a_breaker() {
 
     for service in &services[..4] {
         let result = service.clone().oneshot(true).await;
-        assert_eq!(result, Err(CallError::Inner("down", Outcome::Unknown)));
+        assert_eq!(
+            result,
+            Err(CallError::Inner("down", Outcome::Unknown, None))
+        );
     }
 
     for service in &services {

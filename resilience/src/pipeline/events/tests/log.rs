@@ -97,7 +97,7 @@ fn lints_are_logged_once_by_every_way_to_build_a_pipeline() {
 
     #[cfg(feature = "config")]
     {
-        let text = "instances.shop.retry.budget.min_per_second = 1";
+        let text = "[instances.shop]\nidempotent = true\nretry.budget.min_per_second = 1";
         Registry::new().load_str("app.toml", text).unwrap();
         assert_eq!(logs.take(), expected);
     }

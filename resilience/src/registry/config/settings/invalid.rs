@@ -32,8 +32,8 @@ impl From<ConfigError> for InvalidSetting {
         let message = match error.key() {
             // The error's own remedy names methods, which a file cannot call.
             "idempotent" => {
-                "required because a hedge, or a retry after the attempt_timeout, may execute a \
-                 call twice; set to true if that is safe, or else to false"
+                "required because a retry or a hedge may execute a call twice; set to true if \
+                 that is safe, or else to false"
             }
             _ => error.reason(),
         };

@@ -18,8 +18,8 @@ pub(in crate::registry::config) struct Settings {
     /// The set of defaults that an instance inherits in addition to `default`.
     #[serde(rename = "extends")]
     _extends: Option<String>,
-    /// Whether calls are safe to execute more than once. Required with `hedge`, and with both
-    /// `retry` and `attempt_timeout`, because it cannot be inferred.
+    /// Whether calls are safe to execute more than once. Required with `retry` and with `hedge`,
+    /// because it cannot be inferred.
     idempotent: Option<bool>,
     /// The timeout of the whole call, including all attempts and backoff delays.
     timeout: Option<Or<HumanDuration, Off>>,

@@ -40,7 +40,7 @@ impl RetrySettings {
             Or::Second(delay) => Backoff::constant(delay.into()),
         };
 
-        let retry = RetryConfig::backoff(backoff)
+        let retry = RetryConfig::new(backoff)
             .set(self.max_attempts, RetryConfig::max_attempts)
             .set(enabled(self.max_elapsed), RetryConfig::max_elapsed)
             .set(self.max_retry_after, RetryConfig::max_retry_after);

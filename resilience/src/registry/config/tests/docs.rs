@@ -42,7 +42,7 @@ fn config_with(policy: &str, overrides: &[(&str, &str)]) -> String {
         .map(|(key, value)| format!("{key} = {value}\n"));
     let section = format!("instances.shop.{policy}");
     let prefix = match policy {
-        "hedge" => "[instances.shop]\nidempotent = true\n",
+        "hedge" | "retry" => "[instances.shop]\nidempotent = true\n",
         _ => "",
     };
 

@@ -21,10 +21,12 @@ fn instance_overrides_extended_set_which_overrides_default() {
         [instances.shop]
         extends = "batch"
         retry = { max_attempts = 9 }
+        idempotent = false
     "#;
 
     let expected = shop_builder()
         .timeout(secs(9))
+        .non_idempotent()
         .retry(
             RetryConfig::constant(ms(20))
                 .max_attempts(9)
@@ -51,10 +53,13 @@ fn false_disables_inherited_setting() {
         [instances.shop]
         timeout = false
         retry = { max_elapsed = false }
+        idempotent = false
         circuit_breaker = false
     "#;
 
-    let expected = shop_builder().retry(RetryConfig::exponential(ms(50)..=secs(1)).max_attempts(2));
+    let expected = shop_builder()
+        .non_idempotent()
+        .retry(RetryConfig::exponential(ms(50)..=secs(1)).max_attempts(2));
     assert_eq!(parse_shop(text), expected);
 }
 
@@ -68,10 +73,13 @@ fn re_enabled_policy_uses_built_in_defaults() {
         [instances.shop]
         extends = "careful"
         retry = { backoff = "20ms" }
+        idempotent = false
     "#;
     assert_eq!(
         parse_shop(text),
-        shop_builder().retry(RetryConfig::constant(ms(20)))
+        shop_builder()
+            .non_idempotent()
+            .retry(RetryConfig::constant(ms(20)))
     );
 }
 

@@ -195,3 +195,19 @@ fn pipeline_can_have_every_policy_kind() {
     let loaded = registry.load_str("all.toml", all);
     assert!(loaded.is_ok(), "{}", loaded.unwrap_err());
 }
+
+#[tokio::test(start_paused = true)]
+async fn rule_of_the_registry_reaches_loaded_pipelines_and_survives_a_reload() {
+    let text = "[instances.shop]\ncircuit_breaker = { consecutive_failures = 1 }";
+    let registry = Registry::new();
+    load(&registry, text);
+    let shop = registry.get("shop").unwrap();
+
+    registry.fails_when(|error: &&str| *error != "down");
+    fail(&shop).await;
+    assert_eq!(rejection(&shop).await, None);
+
+    load(&registry, &format!("{text}\ntimeout = '1s'"));
+    fail(&shop).await;
+    assert_eq!(rejection(&shop).await, None);
+}

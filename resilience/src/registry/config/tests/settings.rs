@@ -19,7 +19,7 @@ fn builder_with_every_option() -> PipelineBuilder {
     let backoff = Backoff::exponential(ms(20)..=secs(2))
         .factor(3.0)
         .jitter(Jitter::Equal);
-    let retry = RetryConfig::backoff(backoff)
+    let retry = RetryConfig::new(backoff)
         .max_attempts(4)
         .max_elapsed(ms(1_500))
         .max_retry_after(secs(10))
@@ -108,6 +108,7 @@ fn omitted_settings_match_builder_defaults() {
     let text = r#"
         [instances.shop]
         retry = {}
+        idempotent = false
         circuit_breaker = {}
         rate_limit = { permits = 5 }
         bulkhead = { max_concurrent_calls = 5 }
@@ -117,6 +118,7 @@ fn omitted_settings_match_builder_defaults() {
 
     let expected = shop_builder()
         .retry(RetryConfig::exponential(ms(50)..=secs(1)))
+        .non_idempotent()
         .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
         .throttle(ThrottleConfig::default())
         .rate_limit(RateLimiterConfig::per_second(5))
@@ -221,12 +223,14 @@ fn alternative_setting_forms_are_parsed() {
     let text = r#"
         [instances.shop]
         retry.backoff = { schedule = "fibonacci", jitter = "none" }
+        idempotent = false
         circuit_breaker.open_duration = { max = "20s" }
     "#;
     let backoff = Backoff::fibonacci(ms(50)..=secs(1)).jitter(Jitter::None);
     let open = Backoff::exponential(secs(5)..=secs(20)).jitter(Jitter::Equal);
     let expected = shop_builder()
-        .retry(RetryConfig::backoff(backoff))
+        .retry(RetryConfig::new(backoff))
+        .non_idempotent()
         .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5).open_backoff(open));
     assert_eq!(parse_shop(text), expected);
 }

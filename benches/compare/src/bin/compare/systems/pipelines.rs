@@ -51,7 +51,7 @@ pub(super) const BENCHMARKS: &[(Policy, PolicyBenchmarkFn)] = &[
     }),
     (Policy::Retry, |load, tasks| {
         Box::pin(bench_pipeline(load, tasks, |builder| {
-            builder.retry(retry())
+            builder.non_idempotent().retry(retry())
         }))
     }),
     (Policy::RateLimit, |load, tasks| {
@@ -64,6 +64,7 @@ pub(super) const BENCHMARKS: &[(Policy, PolicyBenchmarkFn)] = &[
             builder
                 .timeout(CALL_TIMEOUT)
                 .retry(retry())
+                .non_idempotent()
                 .circuit_breaker(breaker())
                 .bulkhead(BulkheadConfig::max_concurrent_calls(64))
                 .rate_limit(rate_limit())
