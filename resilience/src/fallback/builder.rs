@@ -3,7 +3,7 @@
 use std::fmt;
 use std::future::{Future, Ready, ready};
 
-use super::call::FallbackCall;
+use super::call::{FallbackCall, Trigger};
 use crate::pipeline::{
     Attempt, CallBuilder, CallError, CallFuture, Classify, Pipeline, WithAttempt,
 };
@@ -15,6 +15,7 @@ use crate::pipeline::{
 pub struct WithFallback<'p, K, G> {
     builder: CallBuilder<'p, K>,
     fallback: G,
+    trigger: Trigger,
 }
 
 impl<'p, K> CallBuilder<'p, K> {
@@ -32,6 +33,35 @@ impl<'p, K> CallBuilder<'p, K> {
         WithFallback {
             builder: self,
             fallback,
+            trigger: Trigger::AnyFailure,
+        }
+    }
+
+    /// Like [`fallback`](Self::fallback), but `fallback` runs only if the call is known to have had
+    /// no effect, as when a breaker rejected it. After an [unknown](crate::Outcome::Unknown)
+    /// outcome, such as a timeout, the caller gets the error.
+    ///
+    /// Use this if the fallback performs the same operation elsewhere, such as a payment.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use greenroom_resilience::pipeline::{CallError, Pipeline};
+    ///
+    /// # async fn charge(_: &str) -> std::io::Result<()> { Ok(()) }
+    /// async fn pay(first: &Pipeline, second: &Pipeline) -> Result<(), CallError<std::io::Error>> {
+    ///     first
+    ///         .call_builder()
+    ///         .fallback_if_refused(|_| second.call(|| charge("second provider")))
+    ///         .call(|| charge("first provider"))
+    ///         .await
+    /// }
+    /// ```
+    pub const fn fallback_if_refused<G>(self, fallback: G) -> WithFallback<'p, K, G> {
+        WithFallback {
+            builder: self,
+            fallback,
+            trigger: Trigger::Refusal,
         }
     }
 
@@ -86,7 +116,7 @@ impl<'p, K, G> WithFallback<'p, K, G> {
         G: FnOnce(CallError<E>) -> B,
         B: Future<Output = Result<T, CallError<E>>>,
     {
-        FallbackCall::new(self.builder.call(make_call), self.fallback)
+        FallbackCall::new(self.builder.call(make_call), self.fallback, self.trigger)
     }
 
     /// Makes a call like [`CallBuilder::call_with`], passing each [`Attempt`] to `make_call`, and
@@ -114,7 +144,11 @@ impl<'p, K, G> WithFallback<'p, K, G> {
         G: FnOnce(CallError<E>) -> B,
         B: Future<Output = Result<T, CallError<E>>>,
     {
-        FallbackCall::new(self.builder.call_with(make_call), self.fallback)
+        FallbackCall::new(
+            self.builder.call_with(make_call),
+            self.fallback,
+            self.trigger,
+        )
     }
 }
 

@@ -28,8 +28,25 @@ use crate::pipeline::{CallError, CallFuture, Classify, MakeAttempt, Pipeline};
 #[must_use = "futures do nothing unless polled"]
 pub struct FallbackCall<C, G, Fut> {
     fallback: Option<G>,
+    trigger: Trigger,
     #[pin]
     stage: Stage<C, Fut>,
+}
+
+/// The errors after which a fallback runs.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Trigger {
+    AnyFailure,
+    Refusal,
+}
+
+impl Trigger {
+    fn applies_to(self, outcome: Outcome) -> bool {
+        match self {
+            Self::AnyFailure => outcome != Outcome::Done,
+            Self::Refusal => outcome == Outcome::Refused,
+        }
+    }
 }
 
 #[pin_project(project = StageProjection)]
@@ -40,9 +57,10 @@ enum Stage<C, Fut> {
 }
 
 impl<C, G, Fut> FallbackCall<C, G, Fut> {
-    pub(super) const fn new(call: C, fallback: G) -> Self {
+    pub(super) const fn new(call: C, fallback: G, trigger: Trigger) -> Self {
         Self {
             fallback: Some(fallback),
+            trigger,
             stage: Stage::Calling(call),
         }
     }
@@ -64,7 +82,7 @@ where
         loop {
             let result = match this.stage.as_mut().project() {
                 StageProjection::Calling(mut call) => match ready!(call.as_mut().poll(cx)) {
-                    Err(failure) if failure.outcome() != Outcome::Done => {
+                    Err(failure) if this.trigger.applies_to(failure.outcome()) => {
                         call.pipeline().emit_fallback();
 
                         // Drop the call first, to release whatever its closure still holds.

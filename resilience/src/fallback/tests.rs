@@ -174,3 +174,29 @@ async fn fallback_emits_event() {
     );
     assert!(events.try_recv().is_none());
 }
+
+#[tokio::test(start_paused = true)]
+async fn fallback_if_refused_runs_only_after_a_call_without_effect() {
+    let pipeline = build(builder().timeout(ms(100)));
+    let cases = [
+        (Classification::Refused, ms(0), true),
+        (Classification::Conflict, ms(0), true),
+        (Classification::Unknown, ms(0), false),
+        (Classification::Success, ms(0), false),
+        // The timeout ends this call before it is refused.
+        (Classification::Refused, ms(200), false),
+    ];
+
+    for (classification, latency, falls_back) in cases {
+        let call = pipeline
+            .call_builder()
+            .classify(|_: &TestResult| classification)
+            .fallback_if_refused(|_| async { Ok(9) })
+            .call(|| async move {
+                sleep(latency).await;
+                Err("down")
+            });
+        let result = call.await;
+        assert_eq!(result.is_ok(), falls_back, "{classification:?}: {result:?}");
+    }
+}
