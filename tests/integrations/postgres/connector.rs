@@ -792,3 +792,24 @@ async fn participant_errors_keep_the_server_error_as_their_source() -> ActorResu
 
     Ok(())
 }
+
+#[test]
+fn guide_gives_the_default_timeouts_in_the_units_of_the_driver() {
+    let guide = include_str!("../../../docs/protocols/postgres.md");
+    let stated = |name: &str| -> tokio_postgres::Config {
+        let mut spans = guide.split('`');
+        let setting = spans.find(|span| span.starts_with(&format!("{name}=")));
+        setting.expect("the guide has it").parse().unwrap()
+    };
+
+    let second = Duration::from_secs(1);
+    assert_eq!(
+        stated("tcp_user_timeout").get_tcp_user_timeout(),
+        Some(&(3 * second))
+    );
+    assert_eq!(stated("keepalives_idle").get_keepalives_idle(), second);
+    assert_eq!(
+        stated("keepalives_interval").get_keepalives_interval(),
+        Some(second)
+    );
+}
