@@ -120,10 +120,9 @@ impl CallOptions {
     }
 }
 
-#[cfg(any(feature = "reqwest", feature = "tonic"))]
 impl CallOptions {
     /// Sets the idempotency to `idempotent`, unless the caller has set it.
-    #[cfg(feature = "reqwest")]
+    #[cfg(any(feature = "reqwest", feature = "sqlx", feature = "tokio-postgres"))]
     pub(crate) fn or_idempotent(mut self, idempotent: bool) -> Self {
         self.idempotent.get_or_insert(idempotent);
         self
@@ -132,6 +131,7 @@ impl CallOptions {
     /// Shortens the timeout of a call through `pipeline` to the time left until
     /// `Deadline::current`, unless an enclosing pipeline enforces that deadline. Without this,
     /// `pipeline` would not cancel a running attempt when the deadline expires.
+    #[cfg(any(feature = "reqwest", feature = "tonic"))]
     pub(crate) fn enforce_deadline(self, pipeline: &super::Pipeline) -> Self {
         use super::policy_state::Policy;
         use super::reloadable::PolicyGuard;

@@ -1,21 +1,14 @@
-//! One attempt of a transaction: how it ends, and what the pipeline can conclude at each phase.
+//! One attempt of a transaction: what the pipeline can conclude at each phase.
 
-use std::error::Error;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
-use super::error_chain::{AsError, find_sqlstate};
-use super::sqlstate;
 use crate::classification::Classification;
 use crate::pipeline::MakeAttempt;
 
 pub(super) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
-
-/// The statement that checks a transaction just before `COMMIT`. `COMMIT` reports success even if
-/// an earlier statement failed or no transaction is open, while this statement fails in both cases.
-/// It also detects a connection that is already lost, while a retry is still safe.
-pub(super) const CHECK_BEFORE_COMMIT: &str = "SAVEPOINT greenroom_before_commit";
 
 /// How far one attempt of a transaction has got, which decides whether it may have committed and
 /// whether its connection can be reused.
@@ -30,20 +23,46 @@ pub(super) enum Phase {
     Ended(Classification),
     /// The transaction failed or has an unknown outcome, and the connection must not run another.
     Unusable(Classification),
+    /// The body or the driver ended the transaction, so any part of the body may have committed.
+    Lost,
 }
 
 /// The `Phase` of a transaction's latest attempt. The attempt updates it. The pipeline reads it to
 /// classify the attempt, and the connection's guard to decide whether to close the connection.
 #[derive(Debug, Default)]
-pub(super) struct Progress(Mutex<Phase>);
+pub(super) struct Progress {
+    phase: Mutex<Phase>,
+    /// Whether an attempt before the latest had an unknown outcome.
+    follows_unknown: AtomicBool,
+}
 
 impl Progress {
     pub(super) fn phase(&self) -> Phase {
-        *self.0.lock()
+        *self.phase.lock()
     }
 
     pub(super) fn set(&self, phase: Phase) {
-        *self.0.lock() = phase;
+        if phase == Phase::Lost {
+            tracing::warn!(
+                "a PostgreSQL transaction ended inside its body, so part of it may have committed; \
+                 the body ran COMMIT or ROLLBACK, or a nested `begin` of sqlx did not complete"
+            );
+        }
+
+        *self.phase.lock() = phase;
+    }
+
+    fn start_attempt(&self) {
+        if self.classification() == Classification::Unknown {
+            self.follows_unknown.store(true, Ordering::Relaxed);
+        }
+
+        self.set(Phase::BeforeCommit);
+    }
+
+    /// Returns whether statements may have committed, whatever the latest classification says.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.phase() == Phase::Lost || self.follows_unknown.load(Ordering::Relaxed)
     }
 
     /// Returns the classification of the attempt if it stops now.
@@ -52,82 +71,9 @@ impl Progress {
             Phase::BeforeCommit => Classification::Refused,
             Phase::Committing => Classification::Unknown,
             Phase::Ended(classification) | Phase::Unusable(classification) => classification,
+            // This says nothing about the health of the server.
+            Phase::Lost => Classification::Ignored,
         }
-    }
-}
-
-/// An open transaction of any PostgreSQL driver, which can be checked, committed or rolled back.
-/// `D` is the driver's error type.
-pub(super) trait OpenTransaction<'a, D>: Send {
-    /// Checks that the transaction can still commit, by running [`CHECK_BEFORE_COMMIT`].
-    fn check(&mut self) -> BoxFuture<'_, Result<(), D>>;
-
-    fn commit(self) -> BoxFuture<'a, Result<(), D>>;
-
-    fn rollback(self) -> BoxFuture<'a, Result<(), D>>;
-}
-
-/// Commits `transaction` if `result`, the result of its body, is `Ok` and `CHECK_BEFORE_COMMIT`
-/// succeeds. Otherwise rolls it back. Records how it ended in `progress`.
-pub(super) fn finish<'a, D, T, E, M>(
-    mut transaction: impl OpenTransaction<'a, D> + 'a,
-    result: Result<T, E>,
-    progress: &'a Progress,
-) -> BoxFuture<'a, Result<T, E>>
-where
-    D: Error + Send + 'static,
-    T: Send + 'a,
-    E: AsError<M> + From<D> + Send + 'a,
-{
-    Box::pin(async move {
-        let (phase, error) = match result {
-            Err(error) => (phase_after(error.as_error()), error),
-            Ok(value) => match transaction.check().await {
-                Err(error) => (phase_after(&error), error.into()),
-                Ok(()) => {
-                    progress.set(Phase::Committing);
-                    let committed = transaction.commit().await;
-                    let phase = match &committed {
-                        Ok(()) => Phase::Ended(Classification::Success),
-                        // Without a SQLSTATE from the server, the commit may have succeeded.
-                        Err(error) => {
-                            phase_after(error).unwrap_or(Phase::Unusable(Classification::Unknown))
-                        }
-                    };
-                    progress.set(phase);
-
-                    return committed.map(|()| value).map_err(E::from);
-                }
-            },
-        };
-
-        // The rollback shows whether the connection is lost, whatever the body did with the error.
-        let is_connected = transaction.rollback().await.is_ok();
-        let phase = match phase {
-            _ if !is_connected => Phase::Unusable(Classification::Refused),
-            // `COMMIT` was never sent, so the outcome is known.
-            Some(Phase::Unusable(_)) => Phase::Unusable(Classification::Refused),
-            Some(phase) => phase,
-            None => Phase::Ended(Classification::Ignored),
-        };
-        progress.set(phase);
-
-        Err(error)
-    })
-}
-
-/// Returns the final phase of an attempt that failed with `error`: `Unusable` if its SQLSTATE means
-/// read-only or an unknown outcome, and otherwise `Ended`. Returns `None` without a SQLSTATE.
-fn phase_after(error: &(dyn Error + 'static)) -> Option<Phase> {
-    let code = find_sqlstate(error)?;
-    let classification = sqlstate::classify(code);
-
-    // After a failover, only a new connection reaches the new primary.
-    let is_unusable = code == sqlstate::READ_ONLY || classification == Classification::Unknown;
-    if is_unusable {
-        Some(Phase::Unusable(classification))
-    } else {
-        Some(Phase::Ended(classification))
     }
 }
 
@@ -157,7 +103,7 @@ where
 
     fn make_attempt(&mut self, _: u32, _: impl FnOnce() -> bool) -> Self::Future {
         self.is_running = true;
-        self.progress.set(Phase::BeforeCommit);
+        self.progress.start_attempt();
         (self.make_attempt)()
     }
 
@@ -171,9 +117,13 @@ where
     }
 
     fn can_retry(&self) -> bool {
-        let is_unusable = matches!(self.progress.phase(), Phase::Unusable(_));
-        let can_reconnect = self.source == ConnectionSource::Pool;
-        !self.is_running && (can_reconnect || !is_unusable)
+        match self.progress.phase() {
+            _ if self.is_running => false,
+            // Even an idempotent transaction is only safe to repeat as a whole.
+            Phase::Lost => false,
+            Phase::Unusable(_) => self.source == ConnectionSource::Pool,
+            Phase::BeforeCommit | Phase::Committing | Phase::Ended(_) => true,
+        }
     }
 
     fn can_hedge(&self) -> bool {

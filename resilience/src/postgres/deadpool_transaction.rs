@@ -4,11 +4,11 @@ use deadpool_postgres::{Object, Pool, PoolError, Transaction};
 use tokio::runtime::Handle;
 use tokio_postgres::Error;
 
-use super::attempt::{
-    BoxFuture, CHECK_BEFORE_COMMIT, ConnectionSource, OpenTransaction, Phase, Progress, finish,
-};
+use super::attempt::{BoxFuture, ConnectionSource, Phase, Progress};
 use super::cancel::Canceler;
 use super::error_chain::AsError;
+use super::open_transaction::{MARK, OpenTransaction, finish, prepare};
+use super::tokio_postgres_transaction::first_value;
 use super::transaction::TransactionBuilder;
 use super::transaction_body::{self, TransactionBody};
 use crate::pipeline::CallError;
@@ -28,14 +28,15 @@ impl TransactionBuilder<'_> {
     /// have committed.
     ///
     /// If `body` ignores an error that aborted the transaction and returns `Ok`, the transaction is
-    /// rolled back and the call fails.
+    /// rolled back and the call fails. If the transaction ends inside `body`, as by a `COMMIT`
+    /// statement, the call fails with an unknown outcome and is not retried.
     ///
     /// # Cancel safety
     ///
     /// Dropping the future closes the connection. Unless `COMMIT` has been sent, the server rolls
     /// back, and a background task tries to cancel the running statement. Cancellation is best
     /// effort: it needs a tokio runtime and a new connection to the server, and gives up after 5 s.
-    /// If it fails, the statement may keep running and holding its locks until it ends.
+    /// If it fails, the statement runs until `statement_timeout`, which is set from the deadline.
     ///
     /// # Examples
     ///
@@ -82,8 +83,12 @@ impl TransactionBuilder<'_> {
                     };
                     let client = guard.object.insert(pool.get().await?);
                     let begin = client.build_transaction().isolation_level(level);
-                    let mut transaction = begin.start().await?;
+
+                    // `NOT DEFERRABLE` fails if the previous user left a transaction open, which
+                    // this one would otherwise join and commit.
+                    let mut transaction = begin.deferrable(false).start().await?;
                     guard.has_begun = true;
+                    prepare::<Error>(&mut transaction, MARK).await?;
 
                     let result = transaction_body::call(body, &mut transaction).await;
                     finish::<Error, _, _, _>(transaction, result, progress).await
@@ -136,8 +141,8 @@ impl Drop for ObjectGuard<'_> {
 }
 
 impl<'a> OpenTransaction<'a, Error> for Transaction<'a> {
-    fn check(&mut self) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(self.batch_execute(CHECK_BEFORE_COMMIT))
+    fn run<'s>(&'s mut self, sql: &'s str) -> BoxFuture<'s, Result<Option<String>, Error>> {
+        Box::pin(first_value(self.client(), sql))
     }
 
     fn commit(self) -> BoxFuture<'a, Result<(), Error>> {

@@ -35,6 +35,7 @@ mod classifier;
 #[cfg(feature = "deadpool-postgres")]
 mod deadpool_transaction;
 mod error_chain;
+mod open_transaction;
 mod sqlstate;
 #[cfg(feature = "sqlx")]
 mod sqlx_transaction;

@@ -5,6 +5,12 @@ use crate::classification::Classification;
 /// The SQLSTATE code for a write on a standby, or in a read-only transaction.
 pub(super) const READ_ONLY: &str = "25006";
 
+/// The SQLSTATE code for a statement that needs a transaction block, outside one.
+pub(super) const NO_TRANSACTION: &str = "25P01";
+
+/// The SQLSTATE code for a savepoint that does not exist.
+pub(super) const NO_SAVEPOINT: &str = "3B001";
+
 /// Classifies the SQLSTATE `code`, assuming that the statement could have committed, as `COMMIT` or
 /// a statement outside a transaction block can. The codes are from appendix A of the PostgreSQL
 /// manual.

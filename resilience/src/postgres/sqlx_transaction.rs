@@ -1,12 +1,13 @@
 //! Transactions on a sqlx pool.
 
 use sqlx::pool::PoolConnection;
-use sqlx::{Connection, Error, Executor, PgConnection, PgPool, Postgres, Transaction};
-
-use super::attempt::{
-    BoxFuture, CHECK_BEFORE_COMMIT, ConnectionSource, OpenTransaction, Phase, Progress, finish,
+use sqlx::{
+    AssertSqlSafe, Connection, Error, Executor, PgConnection, PgPool, Postgres, Row, Transaction,
 };
-use super::error_chain::AsError;
+
+use super::attempt::{BoxFuture, ConnectionSource, Phase, Progress};
+use super::error_chain::{AsError, find_sqlstate};
+use super::open_transaction::{MARK, OpenTransaction, UNDO, finish, prepare};
 use super::transaction::{IsolationLevel, TransactionBuilder};
 use super::transaction_body::{self, TransactionBody};
 use crate::classification::Classification;
@@ -14,6 +15,19 @@ use crate::pipeline::CallError;
 
 const LEAKED: &str = "the transaction was rolled back because its body leaked a nested \
                       transaction; commit or drop the nested transaction";
+
+const LOST: &str = "part of the transaction may have committed, because sqlx ended it when a \
+                    nested `begin` failed or was dropped; return an error if that happens";
+
+/// The statement that makes the server look for a closed connection while it runs a statement,
+/// which sqlx cannot cancel. Each look is one system call, so the interval can be short.
+const WATCH_CONNECTION: &str = "SET LOCAL client_connection_check_interval = '100ms'";
+
+/// The SQLSTATE codes for [`WATCH_CONNECTION`] before version 14, and on Windows.
+const CANNOT_WATCH: [&str; 2] = ["42704", "22023"];
+
+/// The SQLSTATE code for a statement that was skipped because its transaction had failed.
+const SKIPPED: &str = "25P02";
 
 #[cfg(feature = "sqlx")]
 impl TransactionBuilder<'_> {
@@ -30,13 +44,15 @@ impl TransactionBuilder<'_> {
     /// have committed.
     ///
     /// If `body` ignores an error that aborted the transaction and returns `Ok`, the transaction is
-    /// rolled back and the call fails.
+    /// rolled back and the call fails. If the transaction ends inside `body`, the call fails with
+    /// an unknown outcome and is not retried. A `COMMIT` statement ends it, and so does a nested
+    /// `begin` that fails or is dropped while it waits.
     ///
     /// # Cancel safety
     ///
     /// Dropping the future closes the connection, so the server rolls back unless `COMMIT` has been
-    /// sent. sqlx cannot cancel the running statement; see "Timeouts" in
-    /// `docs/resilience/postgres.md` in the repository.
+    /// sent. It stops the running statement within 100 ms. A server on Windows, or before version
+    /// 14, only stops it at `statement_timeout`, which is set from the deadline if there is one.
     ///
     /// # Examples
     ///
@@ -52,6 +68,7 @@ impl TransactionBuilder<'_> {
     ///     Ok(booked.await?.rows_affected() == 1)
     /// }
     /// ```
+    #[expect(clippy::manual_async_fn, reason = "the signature guarantees `Send`")]
     pub fn run_sqlx<F, T, E, M>(
         self,
         pool: &PgPool,
@@ -63,31 +80,39 @@ impl TransactionBuilder<'_> {
         T: Send,
         E: AsError<M> + From<Error> + Send,
     {
-        let begin = match self.isolation_level {
-            IsolationLevel::ReadCommitted => "BEGIN ISOLATION LEVEL READ COMMITTED",
-            IsolationLevel::RepeatableRead => "BEGIN ISOLATION LEVEL REPEATABLE READ",
-            IsolationLevel::Serializable => "BEGIN ISOLATION LEVEL SERIALIZABLE",
-        };
-
         async move {
             let progress = &Progress::default();
+            let level = self.isolation_level;
             let call = self.run(progress, ConnectionSource::Pool, move || {
                 let body = body.clone();
                 Box::pin(async move {
                     let mut guard = ConnectionGuard {
                         connection: pool.acquire().await?,
+                        has_skipped_statement: false,
                         progress,
                     };
-                    let mut transaction = guard.connection.begin_with(begin).await?;
+                    let mut open = guard.begin(level).await?;
 
-                    let result = transaction_body::call(body, &mut *transaction).await;
-                    let result = finish(transaction, result, progress).await;
+                    let result = {
+                        let watched = LossGuard {
+                            connection: &mut open.transaction,
+                            progress,
+                        };
+                        transaction_body::call(body, &mut *watched.connection).await
+                    };
+                    if progress.phase() == Phase::Lost {
+                        return result.and(Err(Error::InvalidArgument(LOST.to_owned()).into()));
+                    }
 
-                    if guard.connection.is_in_transaction() {
-                        // sqlx has ended the nested transaction instead of this one.
+                    let has_body_succeeded = result.is_ok();
+                    let result = finish(open, result, progress).await;
+
+                    if guard.connection.is_in_transaction() && progress.phase() != Phase::Lost {
+                        // sqlx has tried to end the nested transaction instead of this one.
                         progress.set(Phase::Unusable(Classification::Ignored));
-                        let leaked = Error::InvalidArgument(LEAKED.to_owned());
-                        return result.and(Err(leaked.into()));
+                        if has_body_succeeded {
+                            return Err(Error::InvalidArgument(LEAKED.to_owned()).into());
+                        }
                     }
 
                     result
@@ -104,28 +129,108 @@ impl TransactionBuilder<'_> {
 /// statement ends, or forever if the server is gone.
 struct ConnectionGuard<'a> {
     connection: PoolConnection<Postgres>,
+    /// Whether the server skipped a statement that sqlx may have queued. If that was the unlock of
+    /// a `PgAdvisoryLock`, only closing the connection frees the lock.
+    has_skipped_statement: bool,
     progress: &'a Progress,
+}
+
+impl ConnectionGuard<'_> {
+    fn begin(
+        &mut self,
+        level: IsolationLevel,
+    ) -> BoxFuture<'_, Result<SqlxTransaction<'_>, Error>> {
+        let level = match level {
+            IsolationLevel::ReadCommitted => "READ COMMITTED",
+            IsolationLevel::RepeatableRead => "REPEATABLE READ",
+            IsolationLevel::Serializable => "SERIALIZABLE",
+        };
+
+        // `NOT DEFERRABLE` fails if the previous user left a transaction open, which this one would
+        // otherwise join and commit.
+        let begin = format!("BEGIN ISOLATION LEVEL {level} NOT DEFERRABLE");
+
+        Box::pin(async move {
+            let mut open = SqlxTransaction {
+                transaction: self.connection.begin_with(AssertSqlSafe(begin)).await?,
+                has_skipped_statement: &mut self.has_skipped_statement,
+            };
+
+            let mark = format!("{MARK}; {WATCH_CONNECTION}");
+            if let Err(error) = prepare(&mut open, &mark).await {
+                if !find_sqlstate(&error).is_some_and(|code| CANNOT_WATCH.contains(&code)) {
+                    return Err(error);
+                }
+                prepare(&mut open, UNDO).await?;
+            }
+
+            Ok(open)
+        })
+    }
 }
 
 impl Drop for ConnectionGuard<'_> {
     fn drop(&mut self) {
-        if !matches!(self.progress.phase(), Phase::Ended(_)) {
+        let has_ended = matches!(self.progress.phase(), Phase::Ended(_));
+        if !has_ended || self.has_skipped_statement {
             self.connection.close_on_drop();
         }
     }
 }
 
-impl<'a> OpenTransaction<'a, Error> for Transaction<'a, Postgres> {
-    fn check(&mut self) -> BoxFuture<'_, Result<(), Error>> {
-        let executed = (&mut **self).execute(CHECK_BEFORE_COMMIT);
-        Box::pin(async move { executed.await.map(drop) })
+/// A guard that records whether sqlx ended the transaction while the body ran. sqlx 0.9.1 rolls
+/// back two levels when a nested `begin` does not complete, and later statements then commit one by
+/// one. Unlike the savepoint, this also shows after a timeout or a lost connection.
+struct LossGuard<'a> {
+    connection: &'a mut PgConnection,
+    progress: &'a Progress,
+}
+
+impl Drop for LossGuard<'_> {
+    fn drop(&mut self) {
+        if !self.connection.is_in_transaction() {
+            self.progress.set(Phase::Lost);
+        }
+    }
+}
+
+struct SqlxTransaction<'a> {
+    transaction: Transaction<'a, Postgres>,
+    has_skipped_statement: &'a mut bool,
+}
+
+impl SqlxTransaction<'_> {
+    /// Reads the replies to all queued statements after `error`, so that the next error belongs to
+    /// the next statement. sqlx returns one error at a time, instead of running that statement.
+    async fn drain_after(&mut self, error: &Error) {
+        *self.has_skipped_statement |= find_sqlstate(error) == Some(SKIPPED);
+
+        // A ping has no error of its own, so this ends with the queue or with the connection.
+        while let Err(error @ Error::Database(_)) = self.transaction.ping().await {
+            *self.has_skipped_statement |= find_sqlstate(&error) == Some(SKIPPED);
+        }
+    }
+}
+
+impl<'a> OpenTransaction<'a, Error> for SqlxTransaction<'a> {
+    fn run<'s>(&'s mut self, sql: &'s str) -> BoxFuture<'s, Result<Option<String>, Error>> {
+        Box::pin(async move {
+            let sql = AssertSqlSafe(sql.to_owned());
+            match (&mut *self.transaction).fetch_optional(sql).await {
+                Ok(row) => row.map(|row| row.try_get(0)).transpose(),
+                Err(error) => {
+                    self.drain_after(&error).await;
+                    Err(error)
+                }
+            }
+        })
     }
 
     fn commit(self) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(self.commit())
+        Box::pin(self.transaction.commit())
     }
 
     fn rollback(self) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(self.rollback())
+        Box::pin(self.transaction.rollback())
     }
 }

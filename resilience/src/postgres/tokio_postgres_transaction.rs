@@ -1,12 +1,12 @@
 //! Transactions on one tokio-postgres client.
 
 use tokio::sync::Mutex;
-use tokio_postgres::{Client, Error, Transaction};
+use tokio_postgres::error::SqlState;
+use tokio_postgres::{Client, Error, SimpleQueryMessage, Transaction};
 
-use super::attempt::{
-    BoxFuture, CHECK_BEFORE_COMMIT, ConnectionSource, OpenTransaction, Phase, Progress, finish,
-};
+use super::attempt::{BoxFuture, ConnectionSource, Phase, Progress};
 use super::error_chain::AsError;
+use super::open_transaction::{MARK, OpenTransaction, finish, prepare};
 use super::transaction::{IsolationLevel, TransactionBuilder};
 use super::transaction_body::{self, TransactionBody};
 use crate::classification::Classification;
@@ -27,13 +27,17 @@ impl TransactionBuilder<'_> {
     /// committed.
     ///
     /// If `body` ignores an error that aborted the transaction and returns `Ok`, the transaction is
-    /// rolled back and the call fails.
+    /// rolled back and the call fails. If the transaction ends inside `body`, as by a `COMMIT`
+    /// statement, the call fails with an unknown outcome and is not retried.
+    ///
+    /// If `client` has run a query in a transaction that is still open, that transaction is rolled
+    /// back, and the call fails with SQLSTATE 25001.
     ///
     /// # Cancel safety
     ///
     /// Dropping the future rolls back, unless `COMMIT` has been sent. The running statement is not
-    /// canceled; see "Timeouts" in `docs/resilience/postgres.md` in the repository. Later
-    /// statements on `client` wait for it, and run outside the transaction.
+    /// canceled, but ends at `statement_timeout`, which is set from the deadline if there is one.
+    /// Later statements on `client` wait for it, and run outside the transaction.
     ///
     /// # Examples
     ///
@@ -73,16 +77,15 @@ impl TransactionBuilder<'_> {
                     // An abandoned statement is not canceled, because the request could arrive
                     // late and stop the next statement on this client.
                     let mut client = client.lock().await;
-                    let begin = client.build_transaction().isolation_level(level);
-                    let mut transaction = match begin.start().await {
-                        Ok(transaction) => transaction,
-                        Err(error) => {
-                            if error.is_closed() {
-                                progress.set(Phase::Unusable(Classification::Refused));
-                            }
-                            return Err(error.into());
+                    let begun = begin(&mut client, level).await;
+                    let mut transaction = begun.inspect_err(|error| {
+                        if error.is_closed() {
+                            progress.set(Phase::Unusable(Classification::Refused));
+                        } else if error.code() == Some(&SqlState::ACTIVE_SQL_TRANSACTION) {
+                            // A retry would hide that the caller's own transaction is gone.
+                            progress.set(Phase::Ended(Classification::Ignored));
                         }
-                    };
+                    })?;
 
                     let result = transaction_body::call(body, &mut transaction).await;
                     finish(transaction, result, progress).await
@@ -94,9 +97,35 @@ impl TransactionBuilder<'_> {
     }
 }
 
+fn begin(
+    client: &mut Client,
+    level: tokio_postgres::IsolationLevel,
+) -> BoxFuture<'_, Result<Transaction<'_>, Error>> {
+    Box::pin(async move {
+        // `NOT DEFERRABLE` fails if the caller left a transaction open, which this one would
+        // otherwise join and commit.
+        let builder = client.build_transaction().isolation_level(level);
+        let mut transaction = builder.deferrable(false).start().await?;
+
+        prepare(&mut transaction, MARK).await?;
+        Ok(transaction)
+    })
+}
+
+/// Runs the statements in `sql`, and returns the first value of their first row.
+pub(super) async fn first_value(client: &Client, sql: &str) -> Result<Option<String>, Error> {
+    for message in client.simple_query(sql).await? {
+        if let SimpleQueryMessage::Row(row) = message {
+            return Ok(row.try_get(0)?.map(str::to_owned));
+        }
+    }
+
+    Ok(None)
+}
+
 impl<'a> OpenTransaction<'a, Error> for Transaction<'a> {
-    fn check(&mut self) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(self.batch_execute(CHECK_BEFORE_COMMIT))
+    fn run<'s>(&'s mut self, sql: &'s str) -> BoxFuture<'s, Result<Option<String>, Error>> {
+        Box::pin(first_value(self.client(), sql))
     }
 
     fn commit(self) -> BoxFuture<'a, Result<(), Error>> {

@@ -3,6 +3,7 @@
 use super::attempt::{Attempts, BoxFuture, ConnectionSource, Progress};
 #[cfg(feature = "deadpool-postgres")]
 use super::cancel::Canceler;
+use crate::call_effect::Outcome;
 use crate::pipeline::{CallError, CallFuture, CallOptions, Pipeline};
 
 /// The isolation level of a transaction; see "Transaction Isolation" in the PostgreSQL manual.
@@ -53,7 +54,9 @@ impl TransactionBuilder<'_> {
     }
 
     /// Marks the transaction as safe to commit more than once, so that it is also retried if the
-    /// outcome of `COMMIT` is unknown. Default: the pipeline's setting.
+    /// outcome of `COMMIT` is unknown.
+    ///
+    /// Default: it commits at most once, even if the pipeline is idempotent.
     pub const fn idempotent(mut self) -> Self {
         self.options = self.options.idempotent();
         self
@@ -75,7 +78,20 @@ impl TransactionBuilder<'_> {
         };
 
         let classifier = |_: &Result<T, E>| progress.classification();
-        let call = CallFuture::new(self.pipeline, self.options, classifier, attempts);
-        Box::pin(call)
+
+        // A pipeline that is idempotent for the sake of its reads must not repeat a commit.
+        let options = self.options.or_idempotent(false);
+        let call = CallFuture::new(self.pipeline, options, classifier, attempts);
+
+        Box::pin(async move {
+            let mut result = call.await;
+            if let Err(CallError::Inner(_, outcome, _)) = &mut result
+                && progress.is_in_doubt()
+            {
+                *outcome = Outcome::Unknown;
+            }
+
+            result
+        })
     }
 }

@@ -145,7 +145,7 @@ async fn deadlock_is_retried() -> Result<()> {
 
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
-async fn lock_timeout_ends_a_commit_that_waits_for_a_deferred_constraint() -> Result<()> {
+async fn lock_timeout_ends_the_wait_for_a_deferred_constraint() -> Result<()> {
     for kind in ALL {
         let db = Database::new().await?;
         let pipeline = pipeline().build()?;

@@ -144,7 +144,7 @@ impl Database {
         Ok(Pool::builder(manager).max_size(1).build()?)
     }
 
-    /// Like [`deadpool`](Self::deadpool), with the setting that the guide recommends for timeouts.
+    /// Like [`deadpool`](Self::deadpool), for sqlx.
     pub(crate) fn sqlx(&self, acquire_timeout: Duration) -> PgPool {
         let options = PgConnectOptions::new_without_pgpass()
             .host("127.0.0.1")
@@ -155,10 +155,7 @@ impl Database {
 
         let options = match self.pgbouncer {
             Some(_) => options.extra_float_digits(None),
-            None => options.options([
-                ("search_path", self.name.as_str()),
-                ("client_connection_check_interval", "50ms"),
-            ]),
+            None => options.options([("search_path", self.name.as_str())]),
         };
 
         let pool = PgPoolOptions::new().max_connections(1);
@@ -174,13 +171,16 @@ impl Database {
             .get(0))
     }
 
-    /// Makes `COMMIT` run the PL/pgSQL `statement` for each new order.
+    /// Makes the `COMMIT` of a new order run the PL/pgSQL `statement`, by filling a cursor. A
+    /// deferred trigger would run before `COMMIT`.
     pub(crate) async fn on_commit(&self, statement: &str) -> Result<()> {
         let sql = format!(
-            "CREATE FUNCTION on_commit() RETURNS trigger LANGUAGE plpgsql
-                 AS $$ BEGIN {statement}; RETURN NULL; END $$;
-             CREATE CONSTRAINT TRIGGER on_commit AFTER INSERT ON orders INITIALLY DEFERRED
-                 FOR EACH ROW EXECUTE FUNCTION on_commit()"
+            "CREATE FUNCTION on_commit() RETURNS int LANGUAGE plpgsql
+                 AS $$ BEGIN {statement}; RETURN 0; END $$;
+             CREATE FUNCTION on_order() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+                 EXECUTE 'DECLARE held CURSOR WITH HOLD FOR SELECT on_commit()'; RETURN NULL;
+             END $$;
+             CREATE TRIGGER on_order AFTER INSERT ON orders EXECUTE FUNCTION on_order()"
         );
         Ok(self.admin.batch_execute(&sql).await?)
     }

@@ -3,14 +3,17 @@
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use anyhow::{Context, Result};
+use futures::FutureExt;
 use greenroom::resilience::pipeline::CallError;
 use greenroom::resilience::postgres::TransactionBuilder;
-use sqlx::Executor;
+use sqlx::postgres::PgAdvisoryLock;
+use sqlx::{Connection as _, Executor};
 use tokio_postgres::Client;
 
 use crate::database::{Database, PATIENCE};
 
 pub(crate) const INSERT: Step = Step::Sql("INSERT INTO orders VALUES (1)");
+pub(crate) const CONFLICT: Step = Step::Sql("DO $$ BEGIN RAISE lock_not_available; END $$");
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Kind {
@@ -34,6 +37,12 @@ pub(crate) enum Step {
     Terminate,
     /// Returns an error of the application.
     Fail,
+    /// Drops a nested `begin` of sqlx while it waits, as a timeout around it would.
+    AbandonNested,
+    /// Ignores the error of a nested `begin` of sqlx.
+    FailNested,
+    /// Runs a statement under two advisory locks of sqlx.
+    Locked(&'static str),
 }
 
 pub(crate) enum Driver {
@@ -126,6 +135,13 @@ enum Connection<'a> {
 }
 
 impl Connection<'_> {
+    fn sqlx(&mut self) -> &mut sqlx::PgConnection {
+        match self {
+            Self::Client(_) => panic!("expected a connection of sqlx"),
+            Self::Sqlx(connection) => connection,
+        }
+    }
+
     async fn execute(&mut self, sql: &'static str) -> Result<()> {
         match self {
             Self::Client(client) => client.batch_execute(sql).await.context(sql),
@@ -147,6 +163,15 @@ async fn play(db: &Database, script: &[Step], mut connection: Connection<'_>) ->
                 db.wait_for_sessions(0, "true").await?;
             }
             Step::Fail => anyhow::bail!("out of stock"),
+            Step::AbandonNested => assert!(connection.sqlx().begin().now_or_never().is_none()),
+            Step::FailNested => assert!(connection.sqlx().begin().await.is_err()),
+            Step::Locked(sql) => {
+                let locks = ["outer", "inner"]
+                    .map(|name| PgAdvisoryLock::new(format!("{} {name}", db.name)));
+                let mut outer = locks[0].acquire(connection.sqlx()).await?;
+                let mut inner = locks[1].acquire(outer.as_mut()).await?;
+                inner.as_mut().execute(sql).await?;
+            }
         }
     }
 

@@ -1,12 +1,13 @@
 //! A connection lost before `COMMIT` is refused. One lost during `COMMIT` has an unknown outcome.
 
 use anyhow::Result;
-use greenroom::resilience::Outcome;
 use greenroom::resilience::postgres::IsolationLevel::ReadCommitted;
+use greenroom::resilience::{HedgeConfig, Outcome};
 
 use crate::database::{Database, is_open, pipeline};
-use crate::driver::Step::{Sql, Terminate};
+use crate::driver::Step::{Fail, Sql, Terminate};
 use crate::driver::{ALL, Driver, INSERT, Kind, POOLS, Step};
+use crate::timeouts::TIMEOUT;
 
 const TERMINATE_SELF: Step = Sql("SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(30)");
 
@@ -64,22 +65,41 @@ async fn lost_client_is_not_retried_and_reports_the_cause() -> Result<()> {
 
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
-async fn lost_reply_to_commit_is_unknown_and_not_retried() -> Result<()> {
+async fn lost_reply_to_commit_is_unknown_and_not_repeated_by_any_pipeline() -> Result<()> {
+    let db = Database::new().await?;
     for kind in ALL {
+        // A hedged attempt starts at once if the previous one fails.
+        let hedging = pipeline().hedge(HedgeConfig::delay(TIMEOUT)).idempotent();
+        for builder in [pipeline(), pipeline().idempotent(), hedging] {
+            db.admin.batch_execute("DELETE FROM orders").await?;
+            let pipeline = builder.build()?;
+            let mut driver = Driver::new(kind, &db).await?;
+            db.proxy.cut_next_commit();
+
+            let run = driver
+                .run(&db, pipeline.transaction(ReadCommitted), &[&[INSERT]])
+                .await;
+            assert_eq!((run.bodies, db.orders().await?), (1, 1), "{kind:?}");
+            assert_eq!(run.error().outcome(), Outcome::Unknown, "{kind:?}");
+        }
+    }
+
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn rollback_after_an_unknown_commit_is_unknown() -> Result<()> {
+    for kind in POOLS {
         let db = Database::new().await?;
         let pipeline = pipeline().build()?;
         let mut driver = Driver::new(kind, &db).await?;
         db.proxy.cut_next_commit();
 
-        let run = driver
-            .run(&db, pipeline.transaction(ReadCommitted), &[&[INSERT]])
-            .await;
-        assert_eq!(
-            (run.bodies, run.error().outcome()),
-            (1, Outcome::Unknown),
-            "{kind:?}"
-        );
-        assert_eq!(db.orders().await?, 1, "{kind:?}");
+        let transaction = pipeline.transaction(ReadCommitted).idempotent();
+        let run = driver.run(&db, transaction, &[&[INSERT], &[Fail]]).await;
+        assert_eq!((run.bodies, db.orders().await?), (2, 1), "{kind:?}");
+        assert_eq!(run.error().outcome(), Outcome::Unknown, "{kind:?}");
     }
 
     Ok(())

@@ -5,7 +5,9 @@
 mod conflicts;
 mod database;
 mod driver;
+mod locks;
 mod lost_connections;
+mod lost_transactions;
 mod pgbouncer;
 mod proxy;
 mod rollbacks;

@@ -56,7 +56,7 @@ async fn each_outcome_is_reported() -> Result<()> {
 async fn abandoned_statement_is_canceled() -> Result<()> {
     let db = Database::behind_pgbouncer().await?;
     let pipeline = pipeline().build()?;
-    let mut driver = Driver::new(Kind::Deadpool, &db).await?;
+    let mut driver = Driver::new(Kind::Sqlx, &db).await?;
     tokio::select! {
         biased;
         run = driver.run(&db, pipeline.transaction(ReadCommitted), &[STALL]) => {

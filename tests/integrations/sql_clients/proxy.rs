@@ -12,6 +12,7 @@ use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::time::sleep;
 
 const CANCEL_REQUEST_CODE: [u8; 4] = 80_877_102_u32.to_be_bytes();
+const CONNECTION_CHECK: &[u8] = b"client_connection_check_interval";
 const TERMINATE: &[u8] = b"X\0\0\0\x04";
 
 pub(crate) struct Proxy {
@@ -23,6 +24,7 @@ pub(crate) struct Proxy {
 struct State {
     connections: AtomicUsize,
     cuts_next_commit: AtomicBool,
+    hides_connection_check: AtomicBool,
 }
 
 impl Proxy {
@@ -53,6 +55,11 @@ impl Proxy {
     pub(crate) fn cut_next_commit(&self) {
         self.state.cuts_next_commit.store(true, SeqCst);
     }
+
+    /// Misspells `client_connection_check_interval`, which old servers do not know either.
+    pub(crate) fn hide_connection_check(&self) {
+        self.state.hides_connection_check.store(true, SeqCst);
+    }
 }
 
 async fn forward(mut client: TcpStream, socket: PathBuf, state: Arc<State>) -> io::Result<()> {
@@ -66,13 +73,19 @@ async fn forward(mut client: TcpStream, socket: PathBuf, state: Arc<State>) -> i
         tokio::select! {
             biased;
             length = client.read(&mut request) => {
-                let request = &request[..length?];
+                let request = &mut request[..length?];
                 if request.is_empty() {
                     return Ok(());
                 }
                 if request.get(4..8) == Some(&CANCEL_REQUEST_CODE) {
                     // Cancel requests use another connection, so later messages can overtake them.
                     sleep(Duration::from_millis(50)).await;
+                }
+                let mut names = request.windows(CONNECTION_CHECK.len());
+                if state.hides_connection_check.load(SeqCst)
+                    && let Some(start) = names.position(|name| name == CONNECTION_CHECK)
+                {
+                    request[start] = b'x';
                 }
                 is_cut |= request.ends_with(b"COMMIT\0")
                     && state.cuts_next_commit.swap(false, SeqCst);

@@ -9,7 +9,7 @@ use sqlx::{Connection, Executor};
 
 use crate::database::{Database, PATIENCE, is_open, pipeline};
 use crate::driver::Step::{Fail, Sql, Swallow};
-use crate::driver::{ALL, Driver, INSERT, Step};
+use crate::driver::{ALL, Driver, INSERT, Kind, Step};
 
 const DUPLICATE: &str = "INSERT INTO stock VALUES (1, 0)";
 
@@ -38,9 +38,12 @@ async fn assert_rolls_back(script: &[Step], sqlstate: Option<&str>) -> Result<()
             .run(&db, pipeline.transaction(ReadCommitted), &[&[INSERT]])
             .await;
         assert!(run.result.is_ok(), "{kind:?}: {run:?}");
+
+        // With sqlx, the skipped statement could have been an unlock.
+        let is_replaced = kind == Kind::Sqlx && sqlstate == Some("25P02");
         assert_eq!(
             (db.orders().await?, db.proxy.connections()),
-            (1, 1),
+            (1, if is_replaced { 4 } else { 1 }),
             "{kind:?}"
         );
     }
@@ -56,7 +59,7 @@ async fn constraint_violation_is_final() -> Result<()> {
 
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
-async fn constraint_violation_at_commit_is_final() -> Result<()> {
+async fn deferred_constraint_violation_is_final() -> Result<()> {
     assert_rolls_back(&[INSERT, INSERT], Some("23505")).await
 }
 
@@ -74,8 +77,28 @@ async fn swallowed_error_is_not_reported_as_a_commit() -> Result<()> {
 
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
-async fn rollback_by_the_body_is_not_reported_as_a_commit() -> Result<()> {
-    assert_rolls_back(&[INSERT, Sql("ROLLBACK")], Some("25P01")).await
+async fn statement_that_sqlx_would_send_again_runs_once() -> Result<()> {
+    // sqlx repeats a statement that fails with 26000 outside a transaction. The second run would
+    // succeed, because a rollback does not reset the sequence.
+    let fails_once =
+        "DO $$ BEGIN IF nextval('runs') = 1 THEN RAISE SQLSTATE '26000'; END IF; END $$";
+
+    let db = Database::new().await?;
+    db.admin.batch_execute("CREATE SEQUENCE runs").await?;
+    let pipeline = pipeline().build()?;
+    let mut driver = Driver::new(Kind::Sqlx, &db).await?;
+
+    let script = [INSERT, Sql(fails_once)];
+    let run = driver
+        .run(&db, pipeline.transaction(ReadCommitted), &[&script])
+        .await;
+    assert_eq!(run.sqlstate().as_deref(), Some("26000"));
+    assert_eq!(
+        (run.error().outcome(), db.orders().await?),
+        (Outcome::Done, 0)
+    );
+
+    Ok(())
 }
 
 #[tokio::test]
@@ -117,7 +140,9 @@ async fn leaked_nested_transaction_is_not_reported_as_a_commit() -> Result<()> {
             let _nested = ManuallyDrop::new(tx.begin().await?);
             Ok::<_, sqlx::Error>(())
         });
-    assert_eq!(call.await.unwrap_err().outcome(), Outcome::Done);
+    let error = call.await.unwrap_err();
+    assert_eq!(error.outcome(), Outcome::Done);
+    assert!(error.to_string().contains("leaked"), "{error}");
 
     db.wait_for_sessions(0, "state <> 'idle'").await?;
     assert_eq!(db.orders().await?, 0);

@@ -17,12 +17,13 @@ use crate::database::{Database, PATIENCE, is_open, pipeline, start_server};
 use crate::driver::Step::Sql;
 use crate::driver::{ALL, Driver, INSERT, Kind, POOLS, Step};
 
-const TIMEOUT: Duration = Duration::from_secs(100);
-pub(crate) const STALL: &[Step] = &[INSERT, Sql("SELECT pg_sleep(1000)")];
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(100);
+pub(crate) const SLEEP: Step = Sql("SELECT pg_sleep(1000)");
+pub(crate) const STALL: &[Step] = &[INSERT, SLEEP];
 pub(crate) const SLEEPING: &str = "wait_event = 'PgSleep'";
 
 /// Lets `TIMEOUT` pass once a session matches `condition`.
-async fn expire_when(db: &Database, condition: &str) {
+pub(crate) async fn expire_when(db: &Database, condition: &str) {
     db.wait_for_sessions(1, condition)
         .await
         .expect("the statement runs");
@@ -115,7 +116,7 @@ async fn timeout_during_commit_is_unknown_and_does_not_cancel_it() -> Result<()>
         db.on_commit("LOCK stock").await?;
         db.admin.batch_execute("BEGIN; LOCK stock").await?;
 
-        let pipeline = pipeline().attempt_timeout(TIMEOUT).build()?;
+        let pipeline = pipeline().attempt_timeout(TIMEOUT).idempotent().build()?;
         let mut driver = Driver::new(kind, &db).await?;
         let script: &[Step] = &[Sql("SET client_connection_check_interval = 0"), INSERT];
         let scripts = [script];
@@ -302,7 +303,8 @@ async fn transaction_is_not_hedged() -> Result<()> {
         let mut driver = Driver::new(kind, &db).await?;
         let mut events = pipeline.subscribe();
 
-        let run = driver.run(&db, pipeline.transaction(ReadCommitted), &[&[INSERT]]);
+        let transaction = pipeline.transaction(ReadCommitted).idempotent();
+        let run = driver.run(&db, transaction, &[&[INSERT]]);
         let (run, unlocked) = tokio::join!(run, async {
             expire_when(&db, "wait_event = 'relation'").await;
             db.admin.batch_execute("COMMIT").await
