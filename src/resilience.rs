@@ -448,7 +448,7 @@ pub mod pipeline {
 
     #[doc(inline)]
     pub use greenroom_resilience::pipeline::{
-        Attempt, CallBuilder, CallError, CallFuture, CallOptions, Classify, EventKind,
+        Attempt, CallBuilder, CallError, CallFuture, CallOptions, CallStream, Classify, EventKind,
         KeyedPipeline, Lint, MakeAttempt, MutGuard, Pipeline, PipelineBuilder, PipelineEvent,
         PipelineEvents, PipelineSnapshot, RejectReason, Rejected, RetryAfter, RetryCall, RetryWhen,
         Unclassified, WithAttempt, WithMut, retry,
@@ -579,10 +579,12 @@ pub mod reexports {
     #[cfg(feature = "deadpool-postgres")]
     #[doc(no_inline)]
     pub use greenroom_resilience::reexports::deadpool_postgres;
+    #[doc(no_inline)]
+    pub use greenroom_resilience::reexports::futures_core;
     #[cfg(feature = "http")]
     #[doc(no_inline)]
     pub use greenroom_resilience::reexports::http;
-    #[cfg(feature = "tonic")]
+    #[cfg(feature = "http")]
     #[doc(no_inline)]
     pub use greenroom_resilience::reexports::http_body;
     #[cfg(feature = "reqwest")]
@@ -813,4 +815,7 @@ pub mod tower {
         DedupService, Once, OptionsFor, PipelineLayer, PipelineService, RejectionHandler,
         RequestPolicy, ResponseFuture, ResponseSource,
     };
+    #[cfg(feature = "http")]
+    #[doc(inline)]
+    pub use greenroom_resilience::tower::{BodyFuture, BodyLayer, BodyService, ResponseBody};
 }

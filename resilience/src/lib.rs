@@ -28,8 +28,8 @@
 //! - A [bulkhead] limits the number of concurrent calls, with a bounded queue.
 //! - A [rate limiter](rate_limit) limits the number of calls per period, in bursts or evenly
 //!   spaced.
-//! - [Timeouts](pipeline::PipelineBuilder::timeout) limit the duration of a call or of each
-//!   attempt.
+//! - [Timeouts](pipeline::PipelineBuilder::timeout) limit the duration of a call, of each attempt
+//!   or of each pause in a streamed response.
 //! - [Load shedding](shed) rejects the least critical calls first, based on queue delay or
 //!   utilization.
 //! - A client-side [throttle] locally rejects calls that the service would probably reject.
@@ -46,8 +46,8 @@
 //! [blocking calls](Pipeline::call_blocking), with or without a runtime.
 //!
 //! The `tower` feature provides pipelines and policies as tower layers, `http` interprets status
-//! codes and `Retry-After`, and `metrics` reports to the `metrics` facade. No feature is enabled by
-//! default.
+//! codes and `Retry-After`, `stream` adds calls that return a stream, and `metrics` reports to the
+//! `metrics` facade. No feature is enabled by default.
 //!
 //! The `reqwest` feature provides pipelines as middleware for reqwest clients, and `tonic` as
 //! layers for gRPC clients and servers.

@@ -18,9 +18,11 @@
 pub use ::bytes;
 #[cfg(feature = "deadpool-postgres")]
 pub use ::deadpool_postgres;
+#[cfg(feature = "stream")]
+pub use ::futures_core;
 #[cfg(feature = "http")]
 pub use ::http;
-#[cfg(feature = "tonic")]
+#[cfg(feature = "http")]
 pub use ::http_body;
 #[cfg(feature = "reqwest")]
 pub use ::reqwest;

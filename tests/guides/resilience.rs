@@ -70,6 +70,10 @@ mod retry {}
 #[doc = include_str!("../../docs/resilience/shed.md")]
 mod shed {}
 
+#[cfg(feature = "integrations")]
+#[doc = include_str!("../../docs/resilience/streams.md")]
+mod streams {}
+
 #[doc = include_str!("../../docs/resilience/throttle.md")]
 mod throttle {}
 

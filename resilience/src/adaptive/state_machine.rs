@@ -30,6 +30,13 @@ pub struct AdaptivePermit {
     started_at: Duration,
 }
 
+impl AdaptivePermit {
+    /// Leaves `duration`, a part of the time since the call started, out of its latency.
+    pub(crate) fn exclude_from_latency(&mut self, duration: Duration) {
+        self.started_at = self.started_at.saturating_add(duration);
+    }
+}
+
 /// The error returned when the adaptive concurrency limit is reached. The call was not started, so
 /// its outcome is [`Refused`](crate::Outcome::Refused).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]

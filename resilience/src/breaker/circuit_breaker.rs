@@ -95,6 +95,15 @@ pub struct CallPermit {
     started_at: Option<Duration>,
 }
 
+impl CallPermit {
+    /// Leaves `duration`, a part of the time since the call started, out of its latency.
+    pub(crate) fn exclude_from_latency(&mut self, duration: Duration) {
+        if let Some(started_at) = &mut self.started_at {
+            *started_at = started_at.saturating_add(duration);
+        }
+    }
+}
+
 impl CircuitBreaker {
     /// Creates a closed circuit breaker.
     ///
@@ -183,6 +192,11 @@ impl CircuitBreaker {
 
         self.check_not_open(now)?;
         self.try_acquire_locked(now)
+    }
+
+    /// Returns whether the current state permits every call, without locking.
+    pub(crate) fn permits_every_call(&self) -> bool {
+        self.state_word.load(Ordering::Acquire) & NEEDS_LOCK == 0
     }
 
     /// Acquires a permit without locking. Returns `None` unless the current state permits every

@@ -132,6 +132,9 @@ pub(super) fn status_code(headers: &HeaderMap) -> Option<Code> {
 const fn is_timeout(reason: RejectReason) -> bool {
     matches!(
         reason,
-        RejectReason::Timeout(_) | RejectReason::AttemptTimeout(_) | RejectReason::DeadlineExceeded
+        RejectReason::Timeout(_)
+            | RejectReason::AttemptTimeout(_)
+            | RejectReason::IdleTimeout(_)
+            | RejectReason::DeadlineExceeded
     )
 }

@@ -23,6 +23,8 @@
 mod classifier;
 mod rejection;
 mod request_options;
+#[cfg(any(feature = "reqwest", feature = "tower"))]
+pub(crate) mod response_body;
 mod retry_after;
 
 pub use classifier::{StatusClassifier, StatusOrErrorClassifier};

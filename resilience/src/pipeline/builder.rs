@@ -27,6 +27,7 @@ use crate::throttle::ThrottleConfig;
 pub(super) enum PolicySpec {
     Timeout(Duration),
     AttemptTimeout(Duration),
+    IdleTimeout(Duration),
     Retry(RetryConfig),
     Breaker(CircuitBreakerConfig),
     RateLimit(RateLimiterConfig),
@@ -41,7 +42,7 @@ pub(super) enum PolicySpec {
 }
 
 impl PolicySpec {
-    /// Returns whether the policy may be placed inside the attempt timeout.
+    /// Returns whether the policy may be placed inside the attempt and idle timeouts.
     pub(super) const fn is_innermost(&self) -> bool {
         match self {
             Self::Hedge(_) => true,
@@ -55,6 +56,7 @@ impl PolicySpec {
         match self {
             Self::Timeout(_) => "timeout",
             Self::AttemptTimeout(_) => "attempt_timeout",
+            Self::IdleTimeout(_) => "idle_timeout",
             Self::Retry(_) => "retry",
             Self::Breaker(_) => "circuit_breaker",
             Self::RateLimit(_) | Self::LeasedRateLimit(_) => "rate_limit",
@@ -94,7 +96,10 @@ impl PolicySpec {
     /// Validates this policy's configuration in isolation.
     fn validate(&self) -> Result<(), ConfigError> {
         match self {
-            Self::Timeout(_) | Self::AttemptTimeout(_) | Self::LeasedRateLimit(_) => {}
+            Self::Timeout(_)
+            | Self::AttemptTimeout(_)
+            | Self::IdleTimeout(_)
+            | Self::LeasedRateLimit(_) => {}
             Self::Retry(retry) => retry.validate()?,
             Self::Breaker(breaker) => breaker.validate()?,
             Self::RateLimit(limit) => limit.validate()?,
@@ -133,6 +138,15 @@ pub(super) enum Idempotency {
     Idempotent,
 }
 
+#[cfg(feature = "tonic")]
+impl Pipeline {
+    /// Returns a pipeline of the same name that admits every call and shares no state.
+    pub(crate) fn without_policies(&self) -> Self {
+        let pipeline = Self::builder(self.name()).build();
+        pipeline.expect("a pipeline without policies is valid")
+    }
+}
+
 impl PipelineBuilder {
     pub(super) fn new(name: &str) -> Self {
         Self {
@@ -144,8 +158,8 @@ impl PipelineBuilder {
         }
     }
 
-    /// Adds a timeout for the whole call, including all attempts and backoff delays. When it
-    /// expires, the running attempt is dropped and the call fails with
+    /// Adds a timeout for the whole call, including all attempts, backoff delays and a streamed
+    /// response. When it expires, the running attempt is dropped and the call fails with
     /// [`RejectReason::Timeout`](super::RejectReason::Timeout).
     #[doc(alias = "TimeLimiter")]
     #[doc(alias = "AddTimeout")]
@@ -155,8 +169,40 @@ impl PipelineBuilder {
 
     /// Adds a timeout for each attempt. When it expires, the attempt is dropped and counts as a
     /// failure. Its outcome is unknown, unless it was never sent or was rolled back.
+    ///
+    /// It also covers a streamed response, unless there is an [`idle_timeout`](Self::idle_timeout).
     pub fn attempt_timeout(self, timeout: Duration) -> Self {
         self.with_policy(PolicySpec::AttemptTimeout(timeout))
+    }
+
+    /// Adds a timeout for each wait for the next item of a streamed response, such as the next
+    /// chunk of an HTTP body. When it expires, the stream ends with
+    /// [`RejectReason::IdleTimeout`](super::RejectReason::IdleTimeout) and counts as a failure.
+    /// The time that the reader spends between items does not count. Default: none.
+    ///
+    /// The [`attempt_timeout`](Self::attempt_timeout) then limits only the wait for the response,
+    /// so a stream that is progressing can last until the [`timeout`](Self::timeout), if there is
+    /// one. Without an attempt timeout, this timeout also limits the wait for any response.
+    ///
+    /// The guide is `docs/resilience/streams.md` in the repository.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use greenroom_resilience::Pipeline;
+    ///
+    /// // The response must start within 3 s, and never pause for more than 10 s.
+    /// let model = Pipeline::builder("model")
+    ///     .attempt_timeout(Duration::from_secs(3))
+    ///     .idle_timeout(Duration::from_secs(10))
+    ///     .build()?;
+    /// # Ok::<(), greenroom_resilience::ConfigError>(())
+    /// ```
+    #[doc(alias = "read_timeout")]
+    pub fn idle_timeout(self, timeout: Duration) -> Self {
+        self.with_policy(PolicySpec::IdleTimeout(timeout))
     }
 
     /// Adds a retry policy; see [`retry`](mod@crate::retry). The pipeline must also be declared
@@ -329,10 +375,11 @@ impl PipelineBuilder {
     /// Returns a [`ConfigError`] if a policy is invalid or added twice, or if one of these rules is
     /// broken:
     ///
-    /// - `timeout` comes first, and is longer than `attempt_timeout`. Neither is zero.
+    /// - `timeout` comes first, and is longer than `attempt_timeout` and `idle_timeout`. None is
+    ///   zero.
     /// - A breaker, a throttle or an adaptive limit comes after `retry`, to observe each attempt.
     /// - Shedding by queue delay comes after a bulkhead or rate limit with a FIFO queue.
-    /// - `attempt_timeout`, `chaos` and `hedge` come last, in that order.
+    /// - `attempt_timeout`, `idle_timeout`, `chaos` and `hedge` come last, in that order.
     /// - With `retry` or `hedge`, idempotency is declared.
     /// - With `retry`, a hedge has no budget of its own.
     pub fn build(self) -> Result<Pipeline, ConfigError> {
@@ -443,6 +490,9 @@ impl PipelineBuilder {
             match spec {
                 PolicySpec::Timeout(limit) => timeout = Some(*limit),
                 PolicySpec::AttemptTimeout(limit) => attempt_timeout = Some(*limit),
+                PolicySpec::IdleTimeout(limit) => {
+                    attempt_timeout = attempt_timeout.or(Some(*limit))
+                }
                 PolicySpec::Hedge(hedge) => hedged_attempts = hedge.attempt_limit(),
                 _ => {}
             }

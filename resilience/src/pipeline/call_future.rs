@@ -2,9 +2,10 @@
 
 use std::borrow::Borrow;
 use std::fmt;
-use std::future::Future;
-use std::pin::Pin;
-use std::task::{Context, Poll, Waker};
+use std::future::{Future, poll_fn};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
 
 use pin_project::{pin_project, pinned_drop};
 
@@ -13,6 +14,7 @@ use super::call_options::CallOptions;
 use super::classifier::Classify;
 use super::error::CallError;
 use super::execution::{Execution, WaitMode};
+use super::open_call::OpenCall;
 use super::pipeline::{Pipeline, Shared};
 use super::reloadable::PolicyGuard;
 
@@ -94,6 +96,35 @@ impl<P: Borrow<Pipeline>, K, M, Fut, E> CallFuture<P, K, M, Fut, E> {
             Poll::Ready(result) => Some(result),
             Poll::Pending => None,
         }
+    }
+}
+
+#[cfg_attr(
+    not(feature = "tonic"),
+    allow(dead_code, reason = "only some features stream")
+)]
+impl<P, K, M, Fut, T, E> CallFuture<P, K, M, Fut, E>
+where
+    P: Borrow<Pipeline>,
+    M: MakeAttempt<T, E, Future = Fut>,
+    Fut: Future<Output = Result<T, E>>,
+    K: Classify<T, E>,
+{
+    /// Runs the call until it has a response, and keeps it open for the stream that follows.
+    pub(crate) async fn open(self) -> Result<(T, OpenCall), CallError<E>> {
+        let mut call = pin!(self);
+        poll_fn(|cx| call.as_mut().poll_open(cx)).await
+    }
+
+    /// Polls the call like [`open`](Self::open). The future must not also be polled with `poll`.
+    pub(crate) fn poll_open(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(T, OpenCall), CallError<E>>> {
+        let this = self.project();
+        let shared = this.policy_guard.load((*this.pipeline).borrow());
+        let (response, state) = ready!(this.execution.poll_open(shared, cx))?;
+        Poll::Ready(Ok((response, OpenCall::new(Arc::clone(shared), state))))
     }
 }
 

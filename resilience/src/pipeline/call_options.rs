@@ -72,8 +72,8 @@ impl CallOptions {
         self
     }
 
-    /// Sets the timeout of the whole call, including all attempts and backoff delays. It overrides
-    /// the pipeline's timeout, and also applies if the pipeline has none.
+    /// Sets the timeout of the whole call, including all attempts, backoff delays and a streamed
+    /// response. It overrides the pipeline's timeout, and also applies if the pipeline has none.
     ///
     /// `timeout` may be longer than the pipeline's timeout. The attempt timeout is unchanged. With
     /// a zero timeout, only a call that is ready immediately succeeds.
@@ -135,8 +135,11 @@ impl CallOptions {
     pub(crate) fn enforce_deadline(self, pipeline: &super::Pipeline) -> Self {
         use super::policy_state::Policy;
         use super::reloadable::PolicyGuard;
+        use crate::deadline::Deadline;
 
-        let Some(deadline) = crate::Deadline::current_unenforced() else {
+        // A streamed response can outlive an enclosing call, and with it that call's timeout.
+        let later = Deadline::explicit().filter(|explicit| Deadline::current() < Some(*explicit));
+        let Some(deadline) = Deadline::current_unenforced().or(later) else {
             return self;
         };
 

@@ -22,7 +22,7 @@ use crate::retry::{Decision, FailedAttempt, GiveUpReason, Retrier};
 /// depend on the call's generic types.
 #[derive(Debug)]
 pub(super) struct CallState {
-    permits: Permits,
+    pub(super) permits: Permits,
     /// The number of policies that the call is inside, counted from the outermost. A call is inside
     /// a policy while it waits for its permit or holds it.
     depth: usize,
@@ -279,7 +279,7 @@ impl CallState {
     #[inline]
     pub(super) fn enter_deadline(&self) -> Option<ScopeGuard> {
         self.permits
-            .deadline()
+            .final_deadline()
             .map(|deadline| Deadline::at(deadline).enter_enforced())
     }
 
@@ -322,6 +322,30 @@ impl CallState {
             reached_service: summary.reached_service,
         };
         self.finish_attempt(shared, &completion, summary.can_retry)
+    }
+
+    /// Like `on_attempt_result`, for a response that a stream follows. After a success, the call
+    /// stays in the stage `Running` and keeps its permits, for an `OpenCall` to take over.
+    #[inline(never)]
+    pub(super) fn on_streamed_response(
+        &mut self,
+        shared: &Shared,
+        classification: Classification,
+        retry_after: Option<Duration>,
+        summary: AttemptSummary,
+    ) -> NextStep {
+        if classification == Classification::Success {
+            self.permits.cold_mut().response_deadline = None;
+            return NextStep::Finish;
+        }
+
+        let deadlines = self.permits.deadlines;
+        let next = self.on_attempt_result(shared, classification, retry_after, summary);
+        if next == NextStep::Finish {
+            // The caller may still read the body of a failed response, which must not hang.
+            self.permits.deadlines = deadlines;
+        }
+        next
     }
 
     /// Emits the event for a rejection or timeout, reports it to the policies that have admitted
@@ -552,11 +576,15 @@ impl CallState {
     /// Returns the rejection for the timeout that expires first. On a tie, the call timeout wins.
     pub(super) fn timeout_rejection(&self, shared: &Shared) -> PolicyRejection {
         let Deadlines { call, attempt } = self.permits.deadlines.unwrap_or_default();
+        let attempt = attempt.or_else(|| self.permits.response_deadline());
         let is_attempt_timeout =
             call.is_none_or(|call| attempt.is_some_and(|attempt| attempt < call));
         let configured = shared.policies.iter().find_map(|policy| match policy {
             Policy::AttemptTimeout(timeout) if is_attempt_timeout => {
                 Some(RejectReason::AttemptTimeout(*timeout))
+            }
+            Policy::IdleTimeout(timeout) if is_attempt_timeout => {
+                Some(RejectReason::IdleTimeout(*timeout))
             }
             Policy::Timeout(timeout) if !is_attempt_timeout => {
                 Some(RejectReason::Timeout(*timeout))

@@ -79,6 +79,8 @@ pub enum RejectReason {
     Timeout(Duration),
     /// The attempt timeout expired.
     AttemptTimeout(Duration),
+    /// The service sent neither its response nor the next item of a stream within the idle timeout.
+    IdleTimeout(Duration),
     /// Fault injection failed the attempt with the given outcome.
     #[cfg(feature = "chaos")]
     Chaos(Outcome),
@@ -103,6 +105,7 @@ impl RejectReason {
             Self::TooManyKeys { .. } => "keyed_pipeline",
             Self::Timeout(_) => "timeout",
             Self::AttemptTimeout(_) => "attempt_timeout",
+            Self::IdleTimeout(_) => "idle_timeout",
             #[cfg(feature = "chaos")]
             Self::Chaos(_) => "chaos",
             Self::DeadlineExceeded => "deadline",
@@ -132,6 +135,7 @@ impl fmt::Display for RejectReason {
             ),
             Self::Timeout(timeout) => write!(f, "call timed out after {timeout:?}"),
             Self::AttemptTimeout(timeout) => write!(f, "attempt timed out after {timeout:?}"),
+            Self::IdleTimeout(timeout) => write!(f, "service sent nothing for {timeout:?}"),
             #[cfg(feature = "chaos")]
             Self::Chaos(outcome) => write!(f, "injected fault with outcome {outcome}"),
             Self::DeadlineExceeded => {

@@ -160,6 +160,29 @@ impl<K, M, Fut, E> Execution<K, M, Fut, E> {
         Poll::Ready(finished.result)
     }
 
+    /// Drives a call whose response is followed by a stream. Returns the response with the state of
+    /// the call, whose permits the caller must release.
+    pub(super) fn poll_open<T>(
+        self: Pin<&mut Self>,
+        shared: &Shared,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(T, CallState), CallError<E>>>
+    where
+        M: MakeAttempt<T, E, Future = Fut>,
+        Fut: Future<Output = Result<T, E>>,
+        K: Classify<T, E>,
+    {
+        let mut this = self.project();
+        this.state.permits.cold_mut().is_streamed = true;
+
+        // The fast path would release the permits, and is faster for not knowing about streams.
+        let response = ready!(this.poll_slow(shared, cx, WaitMode::Wait, None)).result?;
+
+        let state = std::mem::replace(this.state, CallState::new(CallOptions::new()));
+        this.state.stage = Stage::Finished;
+        Poll::Ready(Ok((response, state)))
+    }
+
     /// Drives the call until it finishes or has to wait.
     #[inline]
     pub(super) fn poll<T>(
@@ -434,12 +457,14 @@ where
             is_rolled_back: false,
             can_retry: self.attempt_factory.can_retry(),
         };
-        let next = self.state.on_attempt_result(
-            shared,
-            classification,
-            attempt_result.retry_after,
-            summary,
-        );
+        let retry_after = attempt_result.retry_after;
+        let next = if attempt_result.result.is_ok() && self.state.permits.is_streamed() {
+            self.state
+                .on_streamed_response(shared, classification, retry_after, summary)
+        } else {
+            self.state
+                .on_attempt_result(shared, classification, retry_after, summary)
+        };
 
         let result = match attempt_result.result {
             Ok(value) => Ok(value),

@@ -171,6 +171,9 @@ pub(super) fn lints(specs: &[PolicySpec]) -> Vec<Lint> {
         match spec {
             PolicySpec::Timeout(limit) => context.timeout = Some(*limit),
             PolicySpec::AttemptTimeout(limit) => context.attempt_timeout = Some(*limit),
+            PolicySpec::IdleTimeout(limit) => {
+                context.attempt_timeout.get_or_insert(*limit);
+            }
             PolicySpec::Retry(retry) if retry.attempt_limit() > 1 => context.retry = Some(retry),
             _ => {}
         }

@@ -40,6 +40,8 @@ mod call_on_blocking_pool;
 mod call_on_current_thread;
 mod call_options;
 mod call_state;
+#[cfg(feature = "stream")]
+mod call_stream;
 mod classifier;
 pub(crate) mod error;
 pub mod events;
@@ -48,6 +50,11 @@ mod hedged_attempts;
 mod keyed;
 mod lint;
 mod name;
+#[cfg_attr(
+    not(all(feature = "stream", feature = "tonic")),
+    allow(dead_code, reason = "each feature that streams uses a part")
+)]
+mod open_call;
 mod permits;
 #[expect(clippy::module_inception, reason = "named after its main type")]
 mod pipeline;
@@ -64,11 +71,15 @@ pub use call_builder::CallBuilder;
 pub use call_future::CallFuture;
 pub use call_mut::{MutGuard, WithMut};
 pub use call_options::CallOptions;
+#[cfg(feature = "stream")]
+pub use call_stream::CallStream;
 pub use classifier::{Classify, RetryAfter, Unclassified};
 pub use error::{CallError, RejectReason, Rejected};
 pub use events::{EventKind, PipelineEvent, PipelineEvents};
 pub use keyed::KeyedPipeline;
 pub use lint::Lint;
+#[cfg(any(feature = "reqwest", all(feature = "http", feature = "tower")))]
+pub(crate) use open_call::OpenCall;
 pub use pipeline::Pipeline;
 pub use retry_call::{RetryCall, RetryWhen, retry};
 pub use snapshot::PipelineSnapshot;

@@ -60,6 +60,10 @@ pub(super) struct ColdPermits {
     /// The adaptive limiter's permit. It must be passed to `record` or `cancel` on release.
     pub(super) adaptive: Option<adaptive::AdaptivePermit>,
     pub(super) hedge: Option<HedgeSchedule>,
+    /// Whether the call stays open after its response, until a stream ends.
+    pub(super) is_streamed: bool,
+    /// The expiry of the wait for a streamed response, if an idle timeout then takes over.
+    pub(super) response_deadline: Option<Instant>,
     /// The fault injected into the current attempt.
     #[cfg(feature = "chaos")]
     pub(super) chaos: Option<InjectedFault>,
@@ -89,10 +93,45 @@ impl Permits {
     }
 
     /// Returns the expiry of the earliest timeout.
-    #[inline]
     pub(super) fn deadline(&self) -> Option<Instant> {
+        let final_deadline = self.final_deadline();
+        final_deadline
+            .into_iter()
+            .chain(self.response_deadline())
+            .min()
+    }
+
+    /// Returns the expiry of the earliest timeout that also covers a streamed response. Nested code
+    /// inherits only this one, because it would cut its stream at an earlier deadline.
+    #[inline]
+    pub(super) fn final_deadline(&self) -> Option<Instant> {
         let Deadlines { call, attempt } = self.deadlines?;
         call.into_iter().chain(attempt).min()
+    }
+
+    pub(super) fn response_deadline(&self) -> Option<Instant> {
+        self.cold.as_ref()?.response_deadline
+    }
+
+    pub(super) fn is_streamed(&self) -> bool {
+        self.cold.as_ref().is_some_and(|cold| cold.is_streamed)
+    }
+
+    /// Limits the wait for the response to the attempt timeout, or to `idle_at` if there is none.
+    /// The limit does not extend to a stream that follows the response.
+    pub(super) fn limit_response(&mut self, idle_at: Instant) {
+        let expires_at = self.deadlines_mut().attempt.take().unwrap_or(idle_at);
+        if self.is_streamed() {
+            self.cold_mut().response_deadline = Some(expires_at);
+        } else {
+            self.deadlines_mut().attempt = Some(expires_at);
+        }
+    }
+
+    #[inline(never)]
+    pub(super) fn clear_response_limit(&mut self) {
+        self.deadlines_mut().attempt = None;
+        self.cold_mut().response_deadline = None;
     }
 
     /// Acquires a breaker permit after the fast path has failed, for example if the breaker is not

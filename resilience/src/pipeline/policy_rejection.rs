@@ -30,9 +30,10 @@ impl RejectReason {
             Self::Chaos(Outcome::Unknown) => Classification::Unknown,
             #[cfg(feature = "chaos")]
             Self::Chaos(_) => Classification::Refused,
-            Self::Timeout(_) | Self::AttemptTimeout(_) | Self::DeadlineExceeded => {
-                Classification::Unknown
-            }
+            Self::Timeout(_)
+            | Self::AttemptTimeout(_)
+            | Self::IdleTimeout(_)
+            | Self::DeadlineExceeded => Classification::Unknown,
             _ => Classification::Ignored,
         }
     }

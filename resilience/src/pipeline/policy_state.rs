@@ -32,6 +32,7 @@ use crate::throttle::Throttle;
 pub(super) enum Policy {
     Timeout(Duration),
     AttemptTimeout(Duration),
+    IdleTimeout(Duration),
     Retry(Arc<Retrier>),
     Breaker(Arc<CircuitBreaker>),
     RateLimit(Arc<RateLimiter>),
@@ -100,6 +101,7 @@ impl Policy {
         Ok(match spec {
             PolicySpec::Timeout(timeout) => Self::Timeout(*timeout),
             PolicySpec::AttemptTimeout(timeout) => Self::AttemptTimeout(*timeout),
+            PolicySpec::IdleTimeout(timeout) => Self::IdleTimeout(*timeout),
             PolicySpec::Retry(config) => Self::Retry(Arc::new(Retrier::new(config.clone(), seed))),
             PolicySpec::RateLimit(config) => Self::RateLimit(Arc::new(RateLimiter::new(config)?)),
             PolicySpec::LeasedRateLimit(limiter) => Self::LeasedRateLimit(limiter.clone()),
@@ -238,6 +240,7 @@ impl Policy {
         now: &mut CachedNow,
     ) -> Result<Option<Instant>, PolicyRejection> {
         match self {
+            Self::IdleTimeout(timeout) => permits.limit_response(now.deadline_after(*timeout)),
             Self::LeasedRateLimit(limiter) => {
                 limiter.reserve_into(options.cost, now, &mut permits.rate_limit)?;
             }
@@ -289,6 +292,7 @@ impl Policy {
             // The timeout is outermost, so the call is finished and nothing needs resetting.
             Self::Timeout(_) | Self::TooManyKeys { .. } => {}
             Self::AttemptTimeout(_) => permits.deadlines_mut().attempt = None,
+            Self::IdleTimeout(_) => permits.clear_response_limit(),
             Self::Retry(retrier) => {
                 if let Some(retry_state) = &mut permits.retry {
                     retry_state.refund(retrier);
@@ -362,6 +366,7 @@ impl Policy {
         let has_statistics = match self {
             Self::Timeout(_)
             | Self::AttemptTimeout(_)
+            | Self::IdleTimeout(_)
             | Self::Bulkhead(_)
             | Self::LoadShed(_)
             | Self::TooManyKeys { .. } => false,

@@ -39,7 +39,7 @@ impl PolicyGuard {
     /// Returns the policies of `pipeline`. Later calls on this guard return the same policies, even
     /// if the pipeline has been reconfigured since.
     #[inline]
-    pub(super) fn load<'h>(&'h mut self, pipeline: &'h Pipeline) -> &'h Shared {
+    pub(super) fn load<'h>(&'h mut self, pipeline: &'h Pipeline) -> &'h Arc<Shared> {
         match &pipeline.source {
             PolicySource::Fixed(shared) => shared,
             PolicySource::Reloadable(reloadable) => {

@@ -155,7 +155,10 @@ impl PipelineSnapshot {
                 self.throttle_rejection_ratio = Some(probabilities.into_iter().fold(0.0, f64::max));
             }
             Policy::Hedge(hedger) => self.hedge_delay = hedger.delay(),
-            Policy::Timeout(_) | Policy::AttemptTimeout(_) | Policy::TooManyKeys { .. } => {}
+            Policy::Timeout(_)
+            | Policy::AttemptTimeout(_)
+            | Policy::IdleTimeout(_)
+            | Policy::TooManyKeys { .. } => {}
             #[cfg(feature = "chaos")]
             Policy::Chaos(_) => {}
         }

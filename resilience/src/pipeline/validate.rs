@@ -18,21 +18,31 @@ pub(super) fn validate_composition(
         errors.extend(validate_position(specs, index, idempotency));
     }
 
-    let attempt_timeout = specs.iter().find_map(|spec| match spec {
-        PolicySpec::AttemptTimeout(limit) => Some(*limit),
-        _ => None,
-    });
-    if let Some(&PolicySpec::Timeout(timeout)) = specs.first()
-        && let Some(attempt_timeout) = attempt_timeout
-        && attempt_timeout >= timeout
-    {
-        errors.push(ConfigError::new(
-            "attempt_timeout",
-            &format!("{attempt_timeout:?} must be shorter than `timeout` ({timeout:?})"),
-        ));
+    if let [PolicySpec::Timeout(timeout), inner @ ..] = specs {
+        errors.extend(inner.iter().filter_map(|spec| validate_fit(spec, *timeout)));
     }
 
     errors
+}
+
+/// Returns an error if `spec` is a timeout that cannot expire before the call's `timeout`.
+fn validate_fit(spec: &PolicySpec, timeout: Duration) -> Option<ConfigError> {
+    let (limit, detail) = match spec {
+        PolicySpec::AttemptTimeout(limit) => (*limit, ""),
+        PolicySpec::IdleTimeout(limit) => (*limit, ", which limits the whole stream"),
+        _ => return None,
+    };
+
+    let reason = format!("{limit:?} must be shorter than `timeout` ({timeout:?}){detail}");
+    (limit >= timeout).then(|| ConfigError::new(spec.name(), &reason))
+}
+
+/// Returns the first policy in `after` that must not be inside `spec`, an attempt or idle timeout.
+fn misplaced_inside<'a>(spec: &PolicySpec, after: &'a [PolicySpec]) -> Option<&'a PolicySpec> {
+    after.iter().find(|inner| match (spec, inner) {
+        (PolicySpec::AttemptTimeout(_), PolicySpec::IdleTimeout(_)) => false,
+        _ => !inner.is_innermost(),
+    })
 }
 
 /// Returns the first error for `specs[index]`: it is a duplicate, a zero timeout, misplaced, or
@@ -55,17 +65,17 @@ fn validate_position(
     }
 
     match spec {
-        PolicySpec::Timeout(Duration::ZERO) | PolicySpec::AttemptTimeout(Duration::ZERO) => {
-            refuse("must be greater than zero")
-        }
+        PolicySpec::Timeout(Duration::ZERO)
+        | PolicySpec::AttemptTimeout(Duration::ZERO)
+        | PolicySpec::IdleTimeout(Duration::ZERO) => refuse("must be greater than zero"),
         PolicySpec::Timeout(_) if let Some(other) = before.last() => {
             let outer = other.name();
             refuse(&format!(
                 "must be the outermost policy, but was added after `{outer}`"
             ))
         }
-        PolicySpec::AttemptTimeout(_)
-            if let Some(other) = after.iter().find(|candidate| !candidate.is_innermost()) =>
+        PolicySpec::AttemptTimeout(_) | PolicySpec::IdleTimeout(_)
+            if let Some(other) = misplaced_inside(spec, after) =>
         {
             let inner = other.name();
             refuse(&format!(

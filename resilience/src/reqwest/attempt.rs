@@ -7,8 +7,6 @@ use ::reqwest::{Request, Response};
 use parking_lot::Mutex;
 use reqwest_middleware::{Error, Next};
 
-use super::body_deadline::with_deadline;
-use crate::deadline::Deadline;
 use crate::pipeline::{CallError, MakeAttempt};
 
 /// A factory for attempts that each send one HTTP request to the rest of the middleware stack.
@@ -41,17 +39,12 @@ impl<'a> MakeAttempt<Response, Error> for AttemptFactory<'a, '_> {
 
         let next = self.next.clone();
         let shared_extensions = self.extensions;
-        let deadline = Deadline::current();
         Box::pin(async move {
             // Hedged attempts run concurrently, so each needs its own copy.
             let mut extensions = shared_extensions.lock().clone();
             let result = next.run(request, &mut extensions).await;
             **shared_extensions.lock() = extensions;
-
-            match deadline {
-                Some(deadline) => Ok(with_deadline(result?, deadline, pipeline)),
-                None => result,
-            }
+            result
         })
     }
 

@@ -11,6 +11,7 @@ use reqwest_middleware::{Error, Middleware, Next, Result};
 use super::attempt::AttemptFactory;
 use super::classifier::{Override, ResponseClassifier};
 use super::error_ext::rejection_error;
+use super::response::until_body_ends;
 use crate::classification::Classification;
 use crate::http::is_idempotent;
 use crate::pipeline::{CallError, CallFuture, CallOptions, KeyedPipeline, Pipeline};
@@ -25,7 +26,7 @@ use crate::pipeline::{CallError, CallFuture, CallOptions, KeyedPipeline, Pipelin
 /// # Cancel safety
 ///
 /// Dropping the future of a request cancels its attempts and releases all permits. The server may
-/// still process the request.
+/// still process the request. A response holds its permits until its body ends or is dropped.
 #[derive(Clone)]
 #[must_use = "middleware does nothing until it is added to a client"]
 pub struct PipelineMiddleware {
@@ -84,8 +85,8 @@ impl PipelineMiddleware {
     }
 
     /// Sets a closure that replaces the default classification of the results for which it returns
-    /// `Some`. It may be called more than once per result. The defaults are listed in
-    /// `docs/resilience/reqwest.md` in the repository.
+    /// `Some`. It may be called more than once per result, and is not called for an error in a
+    /// response body. The defaults are listed in `docs/resilience/reqwest.md` in the repository.
     ///
     /// A [`Refused`](Classification::Refused) result or a [`Conflict`](Classification::Conflict) is
     /// retried even if the request is not idempotent. That is safe only if the client does not
@@ -156,7 +157,10 @@ impl Middleware for PipelineMiddleware {
             pipeline_name: pipeline.name(),
         };
 
-        let result = CallFuture::new(pipeline, options, classifier, attempts).await;
+        let result = CallFuture::new(pipeline, options, classifier, attempts)
+            .open()
+            .await;
+        let result = result.map(|(response, call)| until_body_ends(response, call));
         result.map_err(|error| match error {
             CallError::Inner(error, ..) => error,
             CallError::Rejected(rejected, last_error) => {

@@ -4,6 +4,8 @@
 //! 5xx as a failure, respects `Retry-After`, and retries only idempotent requests (RFC 9110,
 //! section 9.2.2). [`ErrorExt`] tells a rejection by a policy from the errors of reqwest.
 //!
+//! A request stays in the pipeline until its response body ends or is dropped.
+//!
 //! # Examples
 //!
 //! ```
@@ -20,10 +22,10 @@
 //! The guide is `docs/resilience/reqwest.md` in the repository.
 
 mod attempt;
-mod body_deadline;
 mod classifier;
 mod error_ext;
 mod middleware;
+mod response;
 
 pub use error_ext::ErrorExt;
 pub use middleware::PipelineMiddleware;

@@ -11,6 +11,8 @@ use tower_service::Service;
 use super::attempt::{AttemptFactory, AttemptFuture};
 use super::rejection_handler::RejectionHandler;
 use super::request_cloning::RequestPolicy;
+#[cfg(feature = "http")]
+use crate::pipeline::OpenCall;
 use crate::pipeline::{CallFuture, Classify, Pipeline};
 
 type ServiceCall<S, Req, K, Q> = CallFuture<
@@ -20,6 +22,10 @@ type ServiceCall<S, Req, K, Q> = CallFuture<
     AttemptFuture<S, Req>,
     <S as Service<Req>>::Error,
 >;
+
+/// A response, and its open call unless the response stands for a rejection.
+#[cfg(feature = "http")]
+type Opened<T> = (T, Option<OpenCall>);
 
 /// The response future of a [`PipelineService`](super::PipelineService). It does not allocate,
 /// except to box hedged attempts after the first.
@@ -54,6 +60,30 @@ where
         let this = self.project();
         let result = ready!(this.call.poll(cx));
         Poll::Ready(this.rejection_handler.map_result(result))
+    }
+}
+
+#[cfg(feature = "http")]
+impl<S, Req, K, Q, R> ResponseFuture<S, Req, K, Q, R>
+where
+    S: Service<Req> + Clone,
+    K: Classify<S::Response, S::Error>,
+    Q: RequestPolicy<Req>,
+    R: RejectionHandler<S::Response, S::Error>,
+{
+    /// Polls for the response, and keeps the call open for the stream that follows it.
+    pub(crate) fn poll_open(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Opened<S::Response>, R::Error>> {
+        let this = self.project();
+        let (result, call) = match ready!(this.call.poll_open(cx)) {
+            Ok((response, call)) => (Ok(response), Some(call)),
+            Err(error) => (Err(error), None),
+        };
+
+        let response = this.rejection_handler.map_result(result)?;
+        Poll::Ready(Ok((response, call)))
     }
 }
 

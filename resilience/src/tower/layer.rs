@@ -32,6 +32,9 @@ impl Pipeline {
     ///
     /// Requests are cloned for retries, so they must implement [`Clone`]. For other request types,
     /// use [`once`](PipelineLayer::once) or [`clone_request`](PipelineLayer::clone_request).
+    ///
+    /// A call ends when the inner service responds. For HTTP, `PipelineLayer::until_body_ends`
+    /// extends it to the response body (feature `http`).
     pub fn layer(&self) -> PipelineLayer {
         PipelineLayer {
             pipeline: self.clone(),

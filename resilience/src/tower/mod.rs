@@ -22,6 +22,8 @@
 //! The guide is `docs/resilience/tower.md` in the repository.
 
 mod attempt;
+#[cfg(feature = "http")]
+mod body_layer;
 mod deadline;
 mod dedup;
 mod future;
@@ -31,6 +33,8 @@ mod rejection_handler;
 mod request_cloning;
 mod service;
 
+#[cfg(feature = "http")]
+pub use body_layer::{BodyFuture, BodyLayer, BodyService};
 pub use deadline::{DeadlineLayer, DeadlineService};
 pub use dedup::{DedupLayer, DedupService, ResponseSource};
 pub use future::ResponseFuture;
@@ -38,6 +42,9 @@ pub use layer::PipelineLayer;
 pub use rejection_handler::{AsBoxedErrors, AsErrors, RejectionHandler};
 pub use request_cloning::{CloneWith, Cloned, Once, OptionsFor, RequestPolicy};
 pub use service::PipelineService;
+
+#[cfg(feature = "http")]
+pub use crate::http::response_body::ResponseBody;
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

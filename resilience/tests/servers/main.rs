@@ -5,6 +5,7 @@
 
 mod axum_server;
 mod hyper_client;
+mod streams;
 
 use std::net::SocketAddr;
 use std::time::Duration;

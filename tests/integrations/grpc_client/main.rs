@@ -7,6 +7,7 @@ mod hedging;
 mod retries;
 mod server_layer;
 mod statuses;
+mod streams;
 mod transport;
 
 #[allow(

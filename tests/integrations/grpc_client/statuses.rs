@@ -122,7 +122,7 @@ async fn stream_holds_its_permit_until_it_ends_or_is_dropped() {
     assert_eq!(in_use(), 1);
 
     drop(stream);
-    assert_eq!((in_use(), recorded(&pipeline)), (0, (1, 0)));
+    assert_eq!((in_use(), recorded(&pipeline)), (0, (2, 0)));
 
     within(replies.closed()).await;
     within(requests.closed()).await;

@@ -33,7 +33,7 @@ async fn stream_holds_its_permit_until_the_client_cancels() {
 
     drop(stream);
     wait_until(|| permits_in_use(&pipeline) == 0).await;
-    assert_eq!(counts(&pipeline), (0, 0));
+    assert_eq!(counts(&pipeline), (1, 0));
 }
 
 #[tokio::test]
@@ -46,10 +46,15 @@ async fn timeout_ends_a_stream_after_its_messages() {
 
 #[tokio::test]
 async fn client_that_stops_reading_loses_its_permit_at_the_timeout() {
-    let pipeline = pipeline(|p| p.timeout(SHORT).bulkhead(one_at_a_time()));
+    let pipeline = pipeline(|p| {
+        p.timeout(SHORT)
+            .circuit_breaker(counter())
+            .bulkhead(one_at_a_time())
+    });
     let server = Server::start(&pipeline).await;
     let unread = server.stream("flood").await;
     wait_until(|| permits_in_use(&pipeline) == 0).await;
+    assert_eq!(counts(&pipeline), (1, 0), "the server has not failed");
 
     let (texts, status) = read(unread).await;
     assert_eq!(status.unwrap().code(), Code::DeadlineExceeded);

@@ -7,9 +7,9 @@ use axum::extract::Request;
 use axum::response::{IntoResponse, Redirect};
 use futures::future::join_all;
 use futures::stream;
-use greenroom::resilience::pipeline::{CallOptions, RejectReason};
+use greenroom::resilience::pipeline::{CallOptions, RejectReason, Rejected};
 use greenroom::resilience::reqwest::ErrorExt;
-use greenroom::resilience::{BulkheadConfig, Deadline, Outcome, Pipeline};
+use greenroom::resilience::{Deadline, Outcome, Pipeline};
 use reqwest::Client;
 use reqwest_middleware::RequestBuilder;
 
@@ -106,10 +106,10 @@ async fn stalled_body_fails_at_any_timeout_or_deadline() {
 
     for error in finishes(join_all(reads)).await {
         assert!(error.is_timeout(), "{error:?}");
-        assert_eq!(
-            anyhow::Error::from(error).root_cause().to_string(),
-            "call through pipeline \"shop\" timed out while reading the response body"
-        );
+
+        let error = anyhow::Error::from(error);
+        let timeout = error.chain().find_map(|cause| cause.downcast_ref());
+        assert_eq!(timeout.map(Rejected::pipeline), Some("shop"));
     }
 }
 
@@ -123,15 +123,6 @@ async fn endless_body_fails_at_the_timeout_even_if_data_is_ready() {
 
     let error = response.chunk().await.unwrap_err();
     assert!(error.is_timeout(), "{error:?}");
-}
-
-#[tokio::test]
-async fn bulkhead_permit_is_released_at_the_response_headers() {
-    let server = Server::start(async |_, _| stalled_body()).await;
-    let bulkhead = BulkheadConfig::max_concurrent_calls(1);
-    let client = client(Pipeline::builder("shop").bulkhead(bulkhead));
-    let _unread = finishes(client.get(&server.url).send()).await.unwrap();
-    finishes(client.get(&server.url).send()).await.unwrap();
 }
 
 #[tokio::test]

@@ -8,3 +8,4 @@ mod hosts;
 mod http2;
 mod idempotency;
 mod redirects;
+mod streams;

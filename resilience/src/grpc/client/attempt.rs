@@ -7,10 +7,9 @@ use std::task::Poll;
 use std::time::Duration;
 
 use ::http::request::Parts;
-use ::http::{HeaderName, Request, Response};
+use ::http::{HeaderMap, HeaderName, Request, Response};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
 use tokio::task::yield_now;
 use tonic::body::Body;
 use tonic::{Code, Status};
@@ -19,7 +18,6 @@ use tower_service::Service;
 use super::attempt_failure::{BoxError, ClassifyCode, Failure};
 use super::layer::GrpcClientLayer;
 use super::replay_buffer::{Reader, Replay};
-use super::response_body::Committed;
 use crate::classification::Classification;
 use crate::deadline::Deadline;
 use crate::grpc::status_mapping::status_code;
@@ -34,10 +32,12 @@ const PREVIOUS_ATTEMPTS: HeaderName = HeaderName::from_static("grpc-previous-rpc
 /// 1%.
 const MARGIN_DIVISOR: u32 = 20;
 
-/// The result of an attempt. `Ok(Some(_))` is a response with an `OK` status in its headers.
-/// `Ok(None)` means that the response had a body and was already sent to the caller as
-/// [`Committed`].
-type AttemptResult = Result<Option<Response<Body>>, Failure>;
+/// The response of the attempt that finishes the call.
+pub(super) struct Answer {
+    pub(super) response: Response<Body>,
+    /// The attempt, which keeps sending the request stream until it is dropped.
+    pub(super) attempt: Attempt,
+}
 
 /// A factory that creates the first attempt, the retries and the hedges of one gRPC call.
 pub(super) struct AttemptFactory<S> {
@@ -50,7 +50,6 @@ struct SharedCall {
     head: Parts,
     replay: Replay,
     classify: Arc<ClassifyCode>,
-    respond: mpsc::Sender<Committed>,
     progress: Mutex<Progress>,
 }
 
@@ -68,25 +67,19 @@ struct Progress {
 }
 
 impl<S> AttemptFactory<S> {
-    pub(super) fn new(
-        channel: S,
-        request: Request<Body>,
-        layer: &GrpcClientLayer,
-        respond: mpsc::Sender<Committed>,
-    ) -> Self {
+    pub(super) fn new(channel: S, request: Request<Body>, layer: &GrpcClientLayer) -> Self {
         let (head, body) = request.into_parts();
         let call = Arc::new(SharedCall {
             head,
             replay: Replay::new(body, layer.max_replay_bytes),
             classify: Arc::clone(&layer.classify),
-            respond,
             progress: Mutex::default(),
         });
         Self { channel, call }
     }
 }
 
-impl<S, B> MakeAttempt<Option<Response<Body>>, Failure> for AttemptFactory<S>
+impl<S, B> MakeAttempt<Answer, Failure> for AttemptFactory<S>
 where
     S: Service<Request<Body>, Response = Response<B>> + Clone + Send + 'static,
     S::Error: Into<BoxError>,
@@ -94,7 +87,7 @@ where
     B: http_body::Body<Data = Bytes> + Send + 'static,
     B::Error: Into<BoxError>,
 {
-    type Future = Pin<Box<dyn Future<Output = AttemptResult> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = Result<Answer, Failure>> + Send>>;
 
     fn make_attempt(&mut self, number: u32, _: impl FnOnce() -> bool) -> Self::Future {
         let mut channel = self.channel.clone();
@@ -109,13 +102,15 @@ where
         };
 
         Box::pin(async move {
-            let attempt = &attempt;
+            let request = || attempt.request();
             let send = async move {
                 poll_fn(|cx| channel.poll_ready(cx).map_err(Into::into)).await?;
-                let response = channel.call(attempt.request()).await.map_err(Into::into)?;
+                let response = channel.call(request()).await.map_err(Into::into)?;
                 Ok(response.map(Body::new))
             };
-            attempt.run(send).await
+
+            let response = attempt.run(send).await?;
+            Ok(Answer { response, attempt })
         })
     }
 
@@ -142,11 +137,11 @@ where
 
 /// One attempt of a gRPC call. It lasts from waiting for the channel to be ready until the final
 /// status arrives.
-struct Attempt {
+pub(super) struct Attempt {
     call: Arc<SharedCall>,
     reader: Reader,
-    /// When the pipeline cancels this attempt: the earliest of the caller's deadline and the
-    /// pipeline's timeouts.
+    /// When the pipeline cancels this attempt: the earliest of the caller's deadline and those
+    /// timeouts of the pipeline that cover the response stream.
     deadline: Option<Deadline>,
     /// How long before `deadline` a server's `DEADLINE_EXCEEDED` counts as `deadline` expiring.
     margin: Duration,
@@ -173,11 +168,12 @@ impl Attempt {
         Request::from_parts(head, self.reader.body())
     }
 
-    /// Runs the attempt until it ends. Fails early if another attempt is chosen to finish the call.
+    /// Runs the attempt until it has response headers. Fails early if another attempt is chosen to
+    /// finish the call.
     async fn run(
         &self,
         send: impl Future<Output = Result<Response<Body>, BoxError>>,
-    ) -> AttemptResult {
+    ) -> Result<Response<Body>, Failure> {
         let mut exchange = pin!(async {
             match self.exchange(send).await {
                 Ok(response) => Ok(response),
@@ -197,14 +193,14 @@ impl Attempt {
     async fn exchange(
         &self,
         send: impl Future<Output = Result<Response<Body>, BoxError>>,
-    ) -> AttemptResult {
+    ) -> Result<Response<Body>, Failure> {
         let classify = &self.call.classify;
         let mut response = send
             .await
             .map_err(|error| Failure::from_channel_error(error, &**classify))?;
         if status_code(response.headers()).is_some() {
-            Failure::check(response.headers_mut(), &**classify)?;
-            return Ok(Some(response));
+            self.check_status(response.headers_mut())?;
+            return Ok(response);
         }
 
         let response = Failure::check_http(response)?;
@@ -212,40 +208,30 @@ impl Attempt {
             return Err(superseded());
         }
 
-        self.end_superseded_attempts().await;
-
-        let (finish, finished) = oneshot::channel();
-        let committed = Committed {
-            response,
-            classify: Arc::clone(classify),
-            finish,
-        };
-        // The channel has room, because a call is committed only once.
-        drop(self.call.respond.try_send(committed));
-
-        let result = finished.await.unwrap_or_else(|_| Err(superseded()));
-        result.map(|()| None)
+        Ok(response)
     }
 
-    /// Closes this attempt's request body, and returns the failure to report to the pipeline.
+    /// Returns an error unless the status in `trailers` is `OK`.
+    pub(super) fn check_status(&self, trailers: &mut HeaderMap) -> Result<(), Failure> {
+        Failure::check(trailers, &*self.call.classify)
+    }
+
+    /// Closes this attempt's request body, and returns the cause of `failure`.
     ///
     /// A failure that is not retryable is returned unchanged. Otherwise, the first match applies:
     ///
     /// 1. If the caller's request stream failed, returns that error, classified as `Ignored`.
     /// 2. If the attempt's deadline has expired (or is within `margin`, for `DEADLINE_EXCEEDED`),
-    ///    never returns, so that the pipeline reports its own timeout.
-    /// 3. Records the server's pushback for later attempts, and returns `failure`. If it has no
-    ///    pushback, it gets the rest of any delay that another attempt received.
-    async fn on_failure(&self, mut failure: Failure) -> Failure {
+    ///    returns `None`. The caller must wait for the pipeline to report its own timeout.
+    /// 3. Returns `failure`.
+    pub(super) fn close(&self, failure: Failure) -> Option<Failure> {
         self.reader.close();
-        self.end_superseded_attempts().await;
-
         if !failure.classification.is_transient() {
-            return failure;
+            return Some(failure);
         }
 
         if let Some(status) = self.call.replay.source_error() {
-            return Failure::new(status, Classification::Ignored);
+            return Some(Failure::new(status, Classification::Ignored));
         }
 
         // The channel and the server also enforce `grpc-timeout`, with other codes or slightly
@@ -254,11 +240,23 @@ impl Attempt {
             Code::DeadlineExceeded => self.margin,
             _ => Duration::ZERO,
         };
-        if let Some(deadline) = self.deadline
-            && deadline.remaining() <= margin
-        {
-            // The pipeline is about to cancel this attempt and report its timeout.
+        let is_expiring = |deadline: Deadline| deadline.remaining() <= margin;
+        (!self.deadline.is_some_and(is_expiring)).then_some(failure)
+    }
+
+    /// Ends an attempt that has no response, and returns the failure to report to the pipeline.
+    ///
+    /// Records the server's pushback for later attempts. A retryable failure without a pushback
+    /// gets the rest of any delay that another attempt received.
+    async fn on_failure(&self, failure: Failure) -> Failure {
+        let failure = self.close(failure);
+        self.end_superseded_attempts().await;
+
+        let Some(mut failure) = failure else {
             return pending().await;
+        };
+        if !failure.classification.is_transient() {
+            return failure;
         }
 
         let mut progress = self.call.progress.lock();

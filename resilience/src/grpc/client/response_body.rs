@@ -1,137 +1,128 @@
 //! [`ResponseBody`]: keeps a call in its pipeline until the status arrives.
-//!
-//! # Design
-//!
-//! The status of a gRPC call follows the response body, but the caller needs the response before
-//! that. The attempt that receives headers therefore passes its response on, and keeps running
-//! until the body reports the status back. The body polls the pipeline's future, so no task is
-//! spawned, and the permits are released before the caller sees the status.
 
-use std::future::{Future, poll_fn};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use ::http::{HeaderMap, Response};
 use bytes::Bytes;
-use http_body::Frame;
-use tokio::sync::{mpsc, oneshot};
+use http_body::{Body as _, Frame};
+use tonic::Status;
 use tonic::body::Body;
-use tonic::{Code, Status};
 
-use super::attempt_failure::{ClassifyCode, Failure};
+use super::attempt::{Answer, Attempt};
+use super::attempt_failure::Failure;
+use crate::classification::Classification;
 use crate::grpc::Pushback;
 use crate::grpc::status_mapping::status_code;
+use crate::pipeline::OpenCall;
 
-/// The future of a gRPC call through the pipeline. It returns `Some` response only if the status
-/// was in the headers. A response with a body is delivered earlier, through a channel.
-type PipelineCall = Pin<Box<dyn Future<Output = Result<Option<Response<Body>>, Status>> + Send>>;
+type NextFrame = Option<Result<Frame<Bytes>, Status>>;
 
-/// The response of the attempt that was chosen to finish the call, with its body still unread. The
-/// call is no longer retried or hedged.
-pub(super) struct Committed {
-    pub(super) response: Response<Body>,
-    pub(super) classify: Arc<ClassifyCode>,
-    /// The sender that completes the attempt with the result of reading its response body.
-    pub(super) finish: oneshot::Sender<Result<(), Failure>>,
-}
-
-/// Drives `call` until it ends or an attempt receives response headers.
-pub(super) async fn receive(
-    mut call: PipelineCall,
-    mut committed: mpsc::Receiver<Committed>,
-) -> Result<Response<Body>, Status> {
-    // Only `call` sends on the channel, so the channel does not need to wake this task.
-    let ended = poll_fn(|cx| match call.as_mut().poll(cx) {
-        Poll::Pending if !committed.is_empty() => Poll::Ready(None),
-        polled => polled.map(Some),
-    });
-    if let Some(result) = ended.await {
-        return Ok(result?.expect("an attempt with a body waits for the body to be read"));
+/// Returns the response in `answer`, which ends `call` when its status is read.
+pub(super) fn until_status(answer: Answer, mut call: OpenCall) -> Response<Body> {
+    let Answer { response, attempt } = answer;
+    if status_code(response.headers()).is_some() {
+        call.finish(Classification::Success, None);
+        return response;
     }
 
-    let Committed {
-        response,
-        classify,
-        finish,
-    } = committed.try_recv().expect("the channel is not empty");
-
-    Ok(response.map(|body| {
-        Body::new(ResponseBody {
+    response.map(|body| {
+        let body = Some(body);
+        Body::new(ResponseBody(Some(Exchange {
             body,
-            classify,
-            call: Some(call),
-            finish: Some(finish),
-            trailers: None,
-        })
-    }))
+            attempt,
+            call,
+        })))
+    })
 }
 
-/// A response body that reports its end to the attempt that received it.
-struct ResponseBody {
-    body: Body,
-    classify: Arc<ClassifyCode>,
-    /// The pipeline call that this body drives, or `None` once it has completed.
-    call: Option<PipelineCall>,
-    /// The sender that reports the end of `body` to the attempt, or `None` once it has done so.
-    finish: Option<oneshot::Sender<Result<(), Failure>>>,
-    /// The server's trailers, withheld from the caller until the pipeline has recorded the result.
-    trailers: Option<HeaderMap>,
+/// A response body that releases the permits before the caller sees the status. It is `None` after
+/// that, which also cancels the request stream.
+struct ResponseBody(Option<Exchange>);
+
+/// The streams of a call, and its permits. They are dropped in this order.
+struct Exchange {
+    /// The server's body, or `None` if it failed so close to the deadline that the call waits for
+    /// its own timeout.
+    body: Option<Body>,
+    attempt: Attempt,
+    call: OpenCall,
 }
 
-impl ResponseBody {
-    /// Returns the last item of this body, given the `error` of the pipeline call, if any. This is
-    /// the server's trailers, without any pushback delay, if their code matches the call's result.
-    /// Otherwise it is `error`.
-    fn last_frame(&mut self, error: Option<Status>) -> Option<Result<Frame<Bytes>, Status>> {
-        let code = error.as_ref().map_or(Code::Ok, Status::code);
-        match self.trailers.take() {
-            Some(mut trailers) if status_code(&trailers) == Some(code) => {
-                // The server has run the call, so a handler must not forward this as a refusal.
-                Pushback::remove_delay(&mut trailers);
-                Some(Ok(Frame::trailers(trailers)))
+impl Exchange {
+    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<NextFrame> {
+        loop {
+            let poll_body = |cx: &mut Context<'_>| match &mut self.body {
+                Some(body) => Pin::new(body).poll_frame(cx),
+                None => Poll::Pending,
+            };
+
+            let mut trailers = None;
+            let result = match ready!(self.call.poll_service(cx, poll_body))? {
+                Some(Ok(frame)) => match frame.into_trailers() {
+                    Ok(received) => self.attempt.check_status(trailers.insert(received)),
+                    Err(data) => {
+                        self.call.on_item()?;
+                        return Poll::Ready(Some(Ok(data)));
+                    }
+                },
+                Some(Err(status)) => Err(Failure::from_body_error(status)),
+                None => self.attempt.check_status(&mut HeaderMap::new()),
+            };
+
+            match result.map_err(|failure| self.attempt.close(failure)) {
+                Ok(()) => {
+                    self.call.finish(Classification::Success, None);
+                    return Poll::Ready(trailers.map(|trailers| Ok(trailers_frame(trailers))));
+                }
+                Err(Some(failure)) => return Poll::Ready(Some(self.fail(failure, trailers))),
+                Err(None) => self.body = None,
             }
-            _ => error.map(Err),
         }
     }
+
+    /// Finishes the call with `failure`. Returns the server's `trailers` if they have its code, and
+    /// otherwise its status.
+    fn fail(
+        &mut self,
+        failure: Failure,
+        trailers: Option<HeaderMap>,
+    ) -> Result<Frame<Bytes>, Status> {
+        let retry_after = failure.pushback.and_then(Pushback::delay);
+        self.call.finish(failure.classification, retry_after);
+
+        let mut status = failure.status;
+        match trailers {
+            Some(trailers) if status_code(&trailers) == Some(status.code()) => {
+                Ok(trailers_frame(trailers))
+            }
+            _ => {
+                Pushback::remove_delay(status.metadata_mut().as_mut());
+                Err(status)
+            }
+        }
+    }
+}
+
+fn trailers_frame(mut trailers: HeaderMap) -> Frame<Bytes> {
+    // The server has run the call, so a handler must not forward this as a refusal.
+    Pushback::remove_delay(&mut trailers);
+    Frame::trailers(trailers)
 }
 
 impl http_body::Body for ResponseBody {
     type Data = Bytes;
     type Error = Status;
 
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let this = self.get_mut();
-        while let Some(call) = &mut this.call {
-            // The call is polled first, so that a stream that is always ready still times out.
-            if let Poll::Ready(result) = call.as_mut().poll(cx) {
-                this.call = None;
-                this.body = Body::empty();
-                return Poll::Ready(this.last_frame(result.err()));
-            }
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
+        let Some(exchange) = &mut self.0 else {
+            return Poll::Ready(None);
+        };
 
-            if this.finish.is_none() {
-                return Poll::Pending;
-            }
-
-            let result = match ready!(Pin::new(&mut this.body).poll_frame(cx)) {
-                Some(Ok(frame)) => match frame.into_trailers() {
-                    Ok(trailers) => Failure::check(this.trailers.insert(trailers), &*this.classify),
-                    Err(data) => return Poll::Ready(Some(Ok(data))),
-                },
-                Some(Err(status)) => Err(Failure::from_body_error(status)),
-                None => Failure::check(&mut HeaderMap::new(), &*this.classify),
-            };
-
-            if let Some(finish) = this.finish.take() {
-                // If the attempt has ended, the call already has another result.
-                drop(finish.send(result));
-            }
+        let next = ready!(exchange.poll_frame(cx));
+        if exchange.call.is_finished() {
+            self.0 = None;
         }
-
-        Poll::Ready(None)
+        Poll::Ready(next)
     }
 }

@@ -6,7 +6,6 @@ use std::task::{Context, Poll};
 
 use ::http::{Request, Response};
 use bytes::Bytes;
-use tokio::sync::mpsc;
 use tonic::Status;
 use tonic::body::Body;
 use tower_service::Service;
@@ -14,7 +13,7 @@ use tower_service::Service;
 use super::attempt::AttemptFactory;
 use super::attempt_failure::{BoxError, FailureClassifier, into_status};
 use super::layer::GrpcClientLayer;
-use super::response_body;
+use super::response_body::until_status;
 use crate::deadline::{self, Deadline};
 use crate::grpc::parse_timeout;
 use crate::pipeline::{CallFuture, CallOptions};
@@ -70,23 +69,25 @@ where
                 .unwrap_or_else(|| (layer.options)(request.uri().path()))
                 .retry_after_replaces_backoff();
 
-            let (respond, committed) = mpsc::channel(1);
-            let attempts = AttemptFactory::new(channel, request, &layer, respond);
+            let attempts = AttemptFactory::new(channel, request, &layer);
             let call = async move {
                 let options = options.enforce_deadline(&layer.pipeline);
-                CallFuture::new(layer.pipeline, options, FailureClassifier, attempts).await
+                CallFuture::new(layer.pipeline, options, FailureClassifier, attempts)
+                    .open()
+                    .await
             };
 
-            // The call keeps the deadline that it started with, in whichever scope its response
-            // stream is read.
+            // The call must enforce the deadline itself, even if an enclosing pipeline does so too,
+            // because its response stream can be read outside that pipeline.
             let call = deadline::none(async move {
-                let result = match deadline {
+                match deadline {
                     Some(deadline) => deadline.scope(call).await,
                     None => call.await,
-                };
-                result.map_err(into_status)
+                }
             });
-            response_body::receive(Box::pin(call), committed).await
+
+            let (answer, call) = call.await.map_err(into_status)?;
+            Ok(until_status(answer, call))
         })
     }
 }

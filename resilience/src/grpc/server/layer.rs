@@ -24,6 +24,8 @@ type RequestFn<T> = Arc<dyn Fn(&Parts) -> T + Send + Sync>;
 #[must_use = "a layer does nothing until it is applied to a service"]
 pub struct GrpcServerLayer {
     pub(super) pipeline: Pipeline,
+    /// The pipeline of exempt requests, which has no policies.
+    pub(super) unrestricted: Pipeline,
     pub(super) options: RequestFn<CallOptions>,
     pub(super) is_exempt: RequestFn<bool>,
     pub(super) classify: Arc<dyn Fn(Code) -> Classification + Send + Sync>,
@@ -36,6 +38,7 @@ impl Pipeline {
     pub fn grpc_server_layer(&self) -> GrpcServerLayer {
         GrpcServerLayer {
             pipeline: self.clone(),
+            unrestricted: self.without_policies(),
             options: Arc::new(|_| CallOptions::new()),
             is_exempt: Arc::new(|request| request.uri.path().starts_with(HEALTH_SERVICE)),
             classify: Arc::new(|code| classify_code(code, None)),

@@ -1,11 +1,11 @@
 //! A pipeline as a layer of a gRPC server.
 
 mod client_deadline;
+mod handler;
 mod layer;
 mod refusal;
 mod request_body;
 mod response_body_channel;
-mod response_forwarding_service;
 mod service;
 
 pub use layer::GrpcServerLayer;

@@ -1,16 +1,12 @@
-//! [`respond`]: keeps a pipeline call open until the response body ends.
+//! [`respond`]: reads a response body for a client that may stop reading it.
 //!
 //! # Design
 //!
-//! The attempt reads the whole response and passes it on through a channel, so its permits and
-//! timeouts cover the body and its result includes the trailers. A body that is still open after
-//! the headers is read by a task. The receiver cannot drive the call, because it stops polling
-//! while the peer's flow control window is full, and the peer could then hold permits beyond every
-//! timeout. A unary response that is complete with its headers needs no task.
-//!
-//! The client layer lets the body drive the call instead. Its reader is the application and not a
-//! peer, and expects the permits to be free as soon as it drops the body, which aborting a
-//! task does not ensure.
+//! The call reads the whole response and passes it on through a channel. A body that is still open
+//! after the headers is read by a task. The receiver cannot drive the call, because it stops
+//! polling while the peer's flow control window is full, and the peer could then keep the handler's
+//! stream alive beyond every timeout and its own deadline. A unary response that is complete with
+//! its headers needs no task.
 
 use std::future::{Future, pending, poll_fn};
 use std::mem;
@@ -28,6 +24,7 @@ use tonic::{Code, Status};
 
 use crate::deadline::Deadline;
 use crate::grpc::status_mapping::status_code;
+use crate::pipeline::{OpenCall, Rejected};
 
 /// The way a gRPC response ended: with only headers, at the end of its body, or with a body error.
 #[derive(Debug)]
@@ -81,12 +78,16 @@ pub(super) struct ResponseSender {
 }
 
 impl ResponseSender {
-    /// Forwards the headers and data of `response` to the client, and returns how it ended. Reads
-    /// at most two frames ahead of the receiver. A response with no body, or with its status in the
-    /// headers, is returned without being forwarded.
-    pub(super) async fn send(self, response: Response<Body>) -> Ending {
-        if status_code(response.headers()).is_some() || response.body().is_end_stream() {
-            return Ending::TrailersOnly(response);
+    /// Forwards the headers and data of `response` to the client, and returns how it ended, or the
+    /// timeout of `call`. Reads at most two frames ahead of the receiver. A trailers-only response
+    /// is returned without being forwarded.
+    pub(super) async fn send(
+        self,
+        response: Response<Body>,
+        call: &mut OpenCall,
+    ) -> Result<Ending, Rejected> {
+        if is_trailers_only(&response) {
+            return Ok(Ending::TrailersOnly(response));
         }
 
         let (head, mut body) = response.into_parts();
@@ -94,20 +95,38 @@ impl ResponseSender {
         drop(self.head.send(head));
 
         loop {
-            let data = match poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
+            let next = poll_fn(|cx| call.poll_service(cx, |cx| poll_in_scope(&mut body, cx)));
+            let data = match next.await? {
                 Some(Ok(frame)) => match frame.into_data() {
                     Ok(data) => data,
-                    Err(frame) => return Ending::Trailers(frame.into_trailers().ok()),
+                    Err(frame) => return Ok(Ending::Trailers(frame.into_trailers().ok())),
                 },
-                Some(Err(status)) => return Ending::Error(status),
-                None => return Ending::Trailers(None),
+                Some(Err(status)) => return Ok(Ending::Error(status)),
+                None => return Ok(Ending::Trailers(None)),
             };
+            call.on_item()?;
 
-            if self.data.send(data).await.is_err() {
-                // The receiver has aborted this task, so the call counts as canceled.
+            if call.wait_for_reader(self.data.send(data)).await?.is_err() {
+                // The receiver has aborted this task, so the call counts as dropped.
                 return pending().await;
             }
         }
+    }
+}
+
+/// Returns whether `response` has no body, or has its status in the headers.
+pub(super) fn is_trailers_only(response: &Response<Body>) -> bool {
+    status_code(response.headers()).is_some() || response.body().is_end_stream()
+}
+
+/// Polls `body` in the scope of the current deadline, so that actors inherit it as in the handler.
+fn poll_in_scope(
+    body: &mut Body,
+    cx: &mut Context<'_>,
+) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+    match Deadline::current() {
+        Some(deadline) => deadline.sync_scope(|| Pin::new(body).poll_frame(cx)),
+        None => Pin::new(body).poll_frame(cx),
     }
 }
 

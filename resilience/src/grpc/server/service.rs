@@ -1,6 +1,7 @@
 //! [`GrpcServerService`]: a gRPC service wrapped in a pipeline.
 
 use std::future::{Future, poll_fn, ready};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
@@ -14,13 +15,15 @@ use tower_layer::Layer;
 use tower_service::Service;
 
 use super::client_deadline::ClientDeadline;
+use super::handler::{BoxError, BoxFuture, Handler, remove_false_refusal};
 use super::layer::GrpcServerLayer;
 use super::refusal::rejection_status;
 use super::request_body::RequestBody;
-use super::response_body_channel::{Ending, respond};
-use super::response_forwarding_service::{BoxError, BoxFuture, Exchange, Handler};
+use super::response_body_channel::{Ending, ResponseSender, is_trailers_only, respond};
 use crate::classification::Classification;
+use crate::grpc::status_mapping::status_code;
 use crate::grpc::timeout_header::parse_timeout;
+use crate::pipeline::{CallOptions, Rejected};
 
 /// A gRPC service wrapped in a [`Pipeline`](crate::Pipeline). Created by [`GrpcServerLayer`].
 ///
@@ -83,7 +86,7 @@ where
         let layer = self.layer.clone();
         let handler = Handler(self.inner.clone());
         Box::pin(respond(move |sender| {
-            let call = start_call(&layer, handler, (request, sender), deadline);
+            let call = Box::pin(run_call(layer, handler, request, sender, deadline));
             enforce(deadline, call)
         }))
     }
@@ -100,59 +103,72 @@ async fn enforce<E>(
     result.unwrap_or_else(|| Ok(Status::deadline_exceeded("deadline exceeded").into()))
 }
 
-/// Returns a future that calls `handler` at most once, through the pipeline unless the request is
-/// exempt.
-fn start_call<H>(
-    layer: &GrpcServerLayer,
-    mut handler: H,
-    (request, sender): Exchange,
+/// Calls `handler` at most once, through the pipeline unless the request is exempt, and passes its
+/// response to `sender`.
+async fn run_call<H>(
+    layer: GrpcServerLayer,
+    handler: H,
+    request: Request<Body>,
+    sender: ResponseSender,
     deadline: Option<ClientDeadline>,
-) -> BoxFuture<Result<Ending, H::Error>>
+) -> Result<Ending, H::Error>
 where
-    H: Service<Exchange, Response = Ending, Future: Send, Error: Send> + Clone + Send + 'static,
+    H: Service<Request<Body>, Response = Response<Body>> + Clone,
 {
     let (head, inner) = request.into_parts();
-    if (layer.is_exempt)(&head) {
-        return Box::pin(async move {
-            poll_fn(|cx| handler.poll_ready(cx)).await?;
-            let request = Request::from_parts(head, inner);
-            handler.call((request, sender)).await
-        });
-    }
-
-    let options = (layer.options)(&head);
-    let request_failed = Arc::new(AtomicBool::new(false));
-    let body = RequestBody {
-        inner,
-        failed: Arc::clone(&request_failed),
+    let (pipeline, options) = if (layer.is_exempt)(&head) {
+        (&layer.unrestricted, CallOptions::new())
+    } else {
+        (&layer.pipeline, (layer.options)(&head))
     };
-    let request = Request::from_parts(head, Body::new(body));
 
-    let classify_code = Arc::clone(&layer.classify);
-    let classify = move |result: &Result<Ending, H::Error>| {
+    let request_failed = Arc::new(AtomicBool::new(false));
+    let failed = Arc::clone(&request_failed);
+    let request = Request::from_parts(head, Body::new(RequestBody { inner, failed }));
+
+    let classify_code = |code: Option<Code>| {
         let is_out_of_time = || deadline.is_some_and(ClientDeadline::is_nearly_expired);
-        match result.as_ref().map(Ending::code) {
+        match code {
             // One client's cancellations and short deadlines must not open the breaker for all.
             _ if request_failed.load(Ordering::Relaxed) => Classification::Ignored,
-            Ok(Some(Code::DeadlineExceeded | Code::Cancelled)) if is_out_of_time() => {
+            Some(Code::DeadlineExceeded | Code::Cancelled) if is_out_of_time() => {
                 Classification::Ignored
             }
-            Ok(Some(code)) => classify_code(code),
-            Ok(None) => Classification::Ignored,
-            Err(_) => Classification::Unknown,
+            Some(code) => (layer.classify)(code),
+            None => Classification::Ignored,
         }
     };
+    let classify = |result: &Result<Response<Body>, H::Error>| match result {
+        Ok(response) if is_trailers_only(response) => {
+            classify_code(status_code(response.headers()))
+        }
+        Ok(_) => Classification::Success,
+        Err(_) if request_failed.load(Ordering::Relaxed) => Classification::Ignored,
+        Err(_) => Classification::Unknown,
+    };
+    let to_status =
+        |rejected: Rejected| rejection_status(rejected, deadline.map(ClientDeadline::remaining));
 
-    let mut service = layer
-        .pipeline
+    let response = pipeline
         .layer()
         .once()
         .classify(classify)
-        .options(move |_: &Exchange| options)
-        .on_rejection(move |rejected| {
-            let remaining = deadline.map(ClientDeadline::remaining);
-            Ending::from(rejection_status(rejected, remaining))
-        })
-        .layer(handler);
-    Box::pin(service.call((request, sender)))
+        .options(|_: &Request<Body>| options)
+        .on_rejection(|rejected| to_status(rejected).into_http())
+        .layer(handler)
+        .call(request);
+    let mut response = pin!(response);
+    let (response, call) = poll_fn(|cx| response.as_mut().poll_open(cx)).await?;
+    let Some(mut call) = call else {
+        return Ok(Ending::TrailersOnly(response));
+    };
+
+    match sender.send(response, &mut call).await {
+        Ok(mut ending) => {
+            call.finish(classify_code(ending.code()), None);
+            remove_false_refusal(&mut ending);
+            Ok(ending)
+        }
+        Err(timeout) => Ok(to_status(timeout).into()),
+    }
 }

@@ -64,7 +64,7 @@ pub enum EventKind {
         /// The delay after which the policy that rejected the call may admit it, if known.
         retry_after: Option<Duration>,
     },
-    /// A call or an attempt timed out.
+    /// A call, an attempt or a streamed response timed out.
     TimedOut {
         /// The duration of the timeout that expired.
         timeout: Duration,
@@ -94,16 +94,16 @@ pub enum EventKind {
 }
 
 impl EventKind {
-    /// Returns the event for a policy rejection: `TimedOut` if the call or attempt timeout expired,
-    /// and `Rejected` otherwise.
+    /// Returns the event for a policy rejection: `TimedOut` if a timeout expired, and `Rejected`
+    /// otherwise.
     pub(in crate::pipeline) const fn from_rejection(
         reason: RejectReason,
         retry_after: Option<Duration>,
     ) -> Self {
         match reason {
-            RejectReason::Timeout(timeout) | RejectReason::AttemptTimeout(timeout) => {
-                Self::TimedOut { timeout }
-            }
+            RejectReason::Timeout(timeout)
+            | RejectReason::AttemptTimeout(timeout)
+            | RejectReason::IdleTimeout(timeout) => Self::TimedOut { timeout },
             _ => Self::Rejected {
                 reason,
                 retry_after,

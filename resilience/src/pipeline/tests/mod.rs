@@ -20,6 +20,8 @@ mod options;
 mod overload;
 mod rate_limit;
 mod retries;
+#[cfg(feature = "stream")]
+mod streams;
 mod try_now;
 mod validation;
 mod without_a_pipeline;

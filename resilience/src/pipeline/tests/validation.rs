@@ -138,3 +138,33 @@ async fn maximum_timeout_does_not_overflow() {
     });
     assert_eq!(result.await, Ok(7));
 }
+
+#[test]
+fn idle_timeout_must_be_innermost_and_able_to_expire() {
+    let idle = |builder: PipelineBuilder| builder.idle_timeout(ms(100));
+    for (invalid, reason) in [
+        (builder().idle_timeout(Duration::ZERO), "greater than zero"),
+        (idle(builder().timeout(ms(100))), "limits the whole stream"),
+        (
+            idle(builder()).attempt_timeout(ms(1)),
+            "after `attempt_timeout`",
+        ),
+        (
+            idle(builder()).circuit_breaker(sensitive_breaker()),
+            "after `circuit_breaker`",
+        ),
+    ] {
+        let error = build_error(invalid);
+        assert_eq!(error.key(), "idle_timeout");
+        assert!(error.reason().contains(reason), "{error}");
+    }
+
+    let valid = idle(builder().timeout(ms(900)).attempt_timeout(ms(200)));
+    assert!(
+        valid
+            .hedge(HedgeConfig::delay(ms(20)))
+            .idempotent()
+            .build()
+            .is_ok()
+    );
+}

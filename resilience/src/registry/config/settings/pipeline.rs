@@ -40,6 +40,9 @@ pub(in crate::registry::config) struct Settings {
     adaptive_concurrency: Option<Or<AdaptiveSettings, Off>>,
     /// The timeout of each attempt.
     attempt_timeout: Option<Or<HumanDuration, Off>>,
+    /// The longest wait for the next item of a streamed response. `attempt_timeout` then limits
+    /// only the wait for the response, and defaults to this value.
+    idle_timeout: Option<Or<HumanDuration, Off>>,
     /// Starts another attempt concurrently with a slow one, for idempotent calls. Set exactly one
     /// of `delay` and `quantile`.
     hedge: Option<Or<HedgeSettings, Off>>,
@@ -60,6 +63,7 @@ impl Settings {
         let load_shed = enabled(self.load_shed).map(LoadShedSettings::config);
         let adaptive = enabled(self.adaptive_concurrency).map(AdaptiveSettings::config);
         let attempt_timeout = enabled(self.attempt_timeout);
+        let idle_timeout = enabled(self.idle_timeout);
         let hedge = enabled(self.hedge).map(HedgeSettings::config);
 
         let empty = match self.idempotent {
@@ -79,6 +83,7 @@ impl Settings {
             .set(load_shed.transpose()?, PipelineBuilder::load_shed)
             .set(adaptive.transpose()?, PipelineBuilder::adaptive_concurrency)
             .set(attempt_timeout, PipelineBuilder::attempt_timeout)
+            .set(idle_timeout, PipelineBuilder::idle_timeout)
             .set(hedge.transpose()?, PipelineBuilder::hedge);
 
         builder.validate()?;
