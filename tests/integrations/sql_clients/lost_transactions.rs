@@ -118,7 +118,9 @@ async fn transaction_left_open_by_the_previous_user_is_not_committed() -> Result
         match &driver {
             Driver::Client(client) => client.batch_execute(LEFT_OPEN).await?,
             Driver::Deadpool(pool) => pool.get().await?.batch_execute(LEFT_OPEN).await?,
-            Driver::Sqlx(pool) => drop(pool.execute(LEFT_OPEN).await?),
+            Driver::Sqlx(pool) => {
+                pool.execute(LEFT_OPEN).await?;
+            }
         }
 
         let transaction = || pipeline.transaction(ReadCommitted);
