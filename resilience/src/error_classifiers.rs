@@ -14,7 +14,7 @@ use crate::classification::Classification;
 ///
 /// Clones share their classifiers, so that a registry can add one to pipelines that already exist.
 #[derive(Clone, Default)]
-pub struct ErrorClassifiers(Arc<Table>);
+pub(crate) struct ErrorClassifiers(Arc<Table>);
 
 #[derive(Default)]
 struct Table {
@@ -59,16 +59,9 @@ impl ErrorClassifiers {
         copy
     }
 
-    /// Returns `Success` for an `Ok`. An error without a classifier has an unknown outcome.
-    #[inline]
-    pub(crate) fn classify<T, E: 'static>(&self, result: &Result<T, E>) -> Classification {
-        match result {
-            Ok(_) => Classification::Success,
-            Err(error) => self.classify_error(error, type_name::<E>()),
-        }
-    }
-
-    fn classify_error(&self, error: &dyn Any, error_name: &'static str) -> Classification {
+    /// Classifies `error`, whose type is called `error_name`. An error without a classifier has an
+    /// unknown outcome.
+    pub(crate) fn classify(&self, error: &dyn Any, error_name: &'static str) -> Classification {
         let entries = self.0.entries.load();
         if let Some(classification) = entries.iter().find_map(|entry| (entry.classify)(error)) {
             return classification;

@@ -1,5 +1,6 @@
 //! [`CircuitBreaker::call`]: wraps a call in a breaker that is not part of a pipeline.
 
+use std::any::type_name;
 use std::future::Future;
 
 use super::error::{CallError, RejectReason, Rejected};
@@ -48,7 +49,10 @@ impl CircuitBreaker {
         let admitted = AdmittedCall::new(self)?;
         let result = make_call().await;
 
-        let classification = self.error_classifiers().classify(&result);
+        let classification = match &result {
+            Ok(_) => Classification::Success,
+            Err(error) => self.error_classifiers().classify(error, type_name::<E>()),
+        };
         admitted.finish(classification);
         result.map_err(|error| CallError::Inner(error, classification.outcome(), None))
     }

@@ -1,9 +1,10 @@
 //! [`Classify`]: decides which results the policies count as failures.
 
+use std::any::{Any, type_name};
 use std::time::Duration;
 
+use super::pipeline::Shared;
 use crate::classification::Classification;
-use crate::error_classifiers::ErrorClassifiers;
 
 /// A classifier that maps the result of an attempt to a [`Classification`].
 ///
@@ -22,11 +23,29 @@ pub trait Classify<T, E> {
         None
     }
 
-    /// Returns the classification of `result` in a pipeline that has the given classifiers.
-    #[doc(hidden)]
+    /// Returns `error` if the pipeline's [`fails_when`](super::PipelineBuilder::fails_when) should
+    /// classify it, instead of [`classify`](Self::classify). Default: `None`.
+    fn defer_to_pipeline<'e>(&self, error: &'e E) -> Option<&'e dyn Any> {
+        let _ = error;
+        None
+    }
+}
+
+impl Shared {
+    /// Classifies `result` with the call's `classifier`, unless that defers to this pipeline.
     #[inline]
-    fn classify_in(&self, _: &ErrorClassifiers, result: &Result<T, E>) -> Classification {
-        self.classify(result)
+    pub(super) fn classify<T, E>(
+        &self,
+        classifier: &impl Classify<T, E>,
+        result: &Result<T, E>,
+    ) -> Classification {
+        if let Err(error) = result
+            && let Some(error) = classifier.defer_to_pipeline(error)
+        {
+            return self.error_classifiers.classify(error, type_name::<E>());
+        }
+
+        classifier.classify(result)
     }
 }
 
@@ -44,9 +63,8 @@ impl<T, E: 'static> Classify<T, E> for Unclassified {
         Classification::from_result(result)
     }
 
-    #[inline]
-    fn classify_in(&self, classifiers: &ErrorClassifiers, result: &Result<T, E>) -> Classification {
-        classifiers.classify(result)
+    fn defer_to_pipeline<'e>(&self, error: &'e E) -> Option<&'e dyn Any> {
+        Some(error)
     }
 }
 
@@ -77,7 +95,7 @@ where
         (self.extract)(result)
     }
 
-    fn classify_in(&self, classifiers: &ErrorClassifiers, result: &Result<T, E>) -> Classification {
-        self.classifier.classify_in(classifiers, result)
+    fn defer_to_pipeline<'e>(&self, error: &'e E) -> Option<&'e dyn Any> {
+        self.classifier.defer_to_pipeline(error)
     }
 }

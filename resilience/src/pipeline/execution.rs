@@ -415,9 +415,7 @@ where
             reached_service,
         } = ready!(polled);
         Poll::Ready(AttemptResult {
-            classification: self
-                .classifier
-                .classify_in(&shared.error_classifiers, &result),
+            classification: shared.classify(&*self.classifier, &result),
             retry_after: self.classifier.retry_after(&result),
             result,
             reached_service,

@@ -192,7 +192,7 @@ impl OpenCall {
         classifier: &impl Classify<T, E>,
         result: &Result<T, E>,
     ) -> Classification {
-        classifier.classify_in(&self.shared.error_classifiers, result)
+        self.shared.classify(classifier, result)
     }
 
     /// Reports how the stream ended to the policies, and releases the permits. Does nothing if the
