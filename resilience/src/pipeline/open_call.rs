@@ -46,6 +46,8 @@ pub(crate) struct OpenCall {
     idle_timeout: Option<Duration>,
     /// When the reader began to wait for the service, or `None` if it is not waiting.
     waiting_since: Option<Instant>,
+    /// Whether a wait that has ended was still in progress when the stream's time ran out.
+    has_waited_past_expiry: bool,
     has_delivered: bool,
     /// The end of the call's latency: its response, plus the reader's wait for the first item. The
     /// rest depends on the length of the stream and on its reader.
@@ -82,6 +84,7 @@ impl OpenCall {
             expiry,
             idle_timeout,
             waiting_since: None,
+            has_waited_past_expiry: false,
             has_delivered: false,
             latency_ends_at: Instant::now(),
             timer: None,
@@ -232,6 +235,7 @@ impl OpenCall {
         // A stream that was waiting for its reader when the time ran out has not failed.
         let classification = match self.waiting_since {
             Some(since) if since < expiry.at || !self.has_delivered => Classification::Unknown,
+            _ if self.has_waited_past_expiry => Classification::Unknown,
             _ => Classification::Success,
         };
         self.finish(classification, None);
@@ -242,11 +246,18 @@ impl OpenCall {
     }
 
     fn end_wait(&mut self) {
-        let waiting_since = self.waiting_since.take();
-        if let Some(waiting_since) = waiting_since
-            && !self.has_delivered
-        {
-            self.latency_ends_at += waiting_since.elapsed();
+        let Some(waiting_since) = self.waiting_since.take() else {
+            return;
+        };
+
+        let now = Instant::now();
+        if !self.has_delivered {
+            self.latency_ends_at += now.saturating_duration_since(waiting_since);
+        }
+
+        // The service is polled before the timer, so a late output ends the wait first.
+        if let Some(expiry) = self.deadline() {
+            self.has_waited_past_expiry |= waiting_since < expiry && expiry <= now;
         }
     }
 

@@ -387,3 +387,15 @@ async fn rule_of_the_pipeline_classifies_the_error_of_a_stream() {
     );
     assert_eq!(counts(&pipeline), (0, 1, 0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn awaited_item_that_arrives_with_the_timeout_is_a_failure() {
+    for steps in [&[Item(100)][..], &[Item(0), Item(100)]] {
+        let pipeline = observed(model().timeout(ms(100))).build().unwrap();
+        let mut stream = open(&pipeline, steps).await;
+
+        let timeout = Some(RejectReason::Timeout(ms(100)));
+        assert_eq!(read(&mut stream, ms(0)).await, (steps.len() - 1, timeout));
+        assert_eq!(counts(&pipeline), (0, 1, 1), "{steps:?}");
+    }
+}
