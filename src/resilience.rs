@@ -450,8 +450,8 @@ pub mod pipeline {
     pub use greenroom_resilience::pipeline::{
         Attempt, CallBuilder, CallError, CallFuture, CallOptions, CallStream, Classify, EventKind,
         KeyedPipeline, Lint, MakeAttempt, MutGuard, Pipeline, PipelineBuilder, PipelineEvent,
-        PipelineEvents, PipelineSnapshot, RejectReason, Rejected, RetryAfter, RetryCall, RetryWhen,
-        Unclassified, WithAttempt, WithMut, retry,
+        PipelineEvents, PipelineSnapshot, RejectReason, Rejected, RetryAfter, RetryCall,
+        RetryFuture, Unclassified, WithAttempt, WithMut, retry,
     };
 
     pub mod events {
@@ -661,6 +661,7 @@ pub mod registry {
         //! let config = r#"
         //!     [instances.inventory]
         //!     retry = { max_attempts = 3 }
+        //!     idempotent = false
         //! "#;
         //!
         //! let changes = Registry::new().load_str("pipelines.toml", config)?;

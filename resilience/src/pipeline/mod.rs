@@ -81,7 +81,7 @@ pub use lint::Lint;
 #[cfg(any(feature = "reqwest", all(feature = "http", feature = "tower")))]
 pub(crate) use open_call::OpenCall;
 pub use pipeline::Pipeline;
-pub use retry_call::{RetryCall, RetryWhen, retry};
+pub use retry_call::{RetryCall, RetryFuture, retry};
 pub use snapshot::PipelineSnapshot;
 
 #[cfg(test)]

@@ -2,13 +2,19 @@
 
 use std::fmt;
 use std::future::{Future, IntoFuture};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
+
+use pin_project::pin_project;
 
 use super::call_future::CallFuture;
 use super::call_options::CallOptions;
 use super::classifier::Classify;
+use super::error::CallError;
 use super::pipeline::Pipeline;
 use crate::backoff::Backoff;
+use crate::call_effect::Outcome;
 use crate::classification::Classification;
 use crate::error_classifiers::from_predicate;
 use crate::retry::RetryConfig;
@@ -27,8 +33,9 @@ const DEFAULT_BACKOFF: Backoff =
 ///
 /// # Errors
 ///
-/// Awaiting the call returns a [`CallError`](super::CallError) with the last attempt's error or
-/// timeout, and the reason why there was no further attempt.
+/// Awaiting the call returns a [`CallError`] with the last attempt's error or timeout, and the
+/// reason why there was no further attempt. Any error may have had an effect, so its outcome is
+/// unknown.
 ///
 /// # Cancel safety
 ///
@@ -149,13 +156,14 @@ where
     Fut: Future<Output = Result<T, E>>,
     P: Fn(&E) -> bool,
 {
-    type Output = <Self::IntoFuture as Future>::Output;
-    type IntoFuture = CallFuture<Pipeline, RetryWhen<P>, F, Fut, E>;
+    type Output = Result<T, CallError<E>>;
+    type IntoFuture = RetryFuture<F, P, Fut, E>;
 
     fn into_future(self) -> Self::IntoFuture {
         let pipeline = self.limits.into_pipeline();
         let classifier = RetryWhen(self.is_retryable);
-        CallFuture::new(pipeline, CallOptions::new(), classifier, self.make_attempt)
+        let call = CallFuture::new(pipeline, CallOptions::new(), classifier, self.make_attempt);
+        RetryFuture { call }
     }
 }
 
@@ -165,9 +173,47 @@ impl<F, P> fmt::Debug for RetryCall<F, P> {
     }
 }
 
+/// The future of a [`RetryCall`].
+///
+/// # Cancel safety
+///
+/// Dropping the future cancels the running attempt.
+#[pin_project]
+#[must_use = "futures do nothing unless polled"]
+pub struct RetryFuture<F, P, Fut, E> {
+    #[pin]
+    call: CallFuture<Pipeline, RetryWhen<P>, F, Fut, E>,
+}
+
+impl<F, P, Fut, T, E> Future for RetryFuture<F, P, Fut, E>
+where
+    F: FnMut() -> Fut,
+    Fut: Future<Output = Result<T, E>>,
+    P: Fn(&E) -> bool,
+{
+    type Output = Result<T, CallError<E>>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let mut result = ready!(self.project().call.poll(cx));
+
+        // The pipeline takes an error that is not retried for a final answer, but the caller may
+        // have excluded it because nobody knows its effect.
+        if let Err(CallError::Inner(_, outcome, _)) = &mut result {
+            *outcome = Outcome::Unknown;
+        }
+
+        Poll::Ready(result)
+    }
+}
+
+impl<F, P, Fut, E> fmt::Debug for RetryFuture<F, P, Fut, E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("RetryFuture").field(&self.call).finish()
+    }
+}
+
 /// The classifier of a [`RetryCall`].
-#[derive(Debug, Clone, Copy)]
-pub struct RetryWhen<P>(P);
+struct RetryWhen<P>(P);
 
 impl<T, E, P: Fn(&E) -> bool> Classify<T, E> for RetryWhen<P> {
     fn classify(&self, result: &Result<T, E>) -> Classification {

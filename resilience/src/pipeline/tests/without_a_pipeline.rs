@@ -41,7 +41,10 @@ async fn retry_stops_at_its_attempts_or_at_an_error_that_is_not_selected() {
             .when(|error| *error == "down")
             .max_attempts(max_attempts)
             .await;
-        assert_eq!(result.unwrap_err().give_up_reason(), reason);
+        assert_eq!(
+            result,
+            Err(CallError::Inner(error, Outcome::Unknown, reason))
+        );
         assert_eq!(attempts, expected_attempts);
     }
 }
