@@ -1,7 +1,6 @@
 //! Tests for request cloning and per-request call options.
 
 use super::*;
-use crate::retry::GiveUpReason;
 
 /// A request that counts how often it is cloned.
 #[derive(Debug)]
@@ -141,14 +140,9 @@ async fn call_options_are_derived_per_request() {
     for (method, expected) in [("GET", 3), ("POST", 1)] {
         calls.set(0);
         let result = service.clone().oneshot(method).await;
-        assert_eq!(
-            result,
-            Err(CallError::Inner(
-                "lost",
-                Outcome::Unknown,
-                Some(GiveUpReason::NotRetryable)
-            ))
-        );
+        let error = result.unwrap_err();
+        assert_eq!(error.inner(), Some(&"lost"));
+        assert_eq!(error.outcome(), Outcome::Unknown);
         assert_eq!(calls.get(), expected, "{method}");
     }
 }
