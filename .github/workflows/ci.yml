@@ -54,7 +54,7 @@ jobs:
           path: target/book
 
   # The merge gate has no time for these steps of the full tier.
-  api:
+  lints:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
@@ -66,7 +66,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: .ci/run api dependencies
+      - run: .ci/run clippy api dependencies
 
   # What a new user runs. `.ci/run` needs Linux.
   readme:
