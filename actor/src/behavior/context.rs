@@ -431,8 +431,8 @@ impl<A: Actor> Context<A> {
     ///
     /// `convert` runs in the sender's task, after a mailbox slot has been reserved. An adapter
     /// survives restarts, stops when this actor terminates, and is freed when its last reference is
-    /// dropped. An actor can have at most 1,024 adapters at a time, so keep and reuse an adapter
-    /// instead of creating one per message.
+    /// dropped. An actor can have at most 1,024 adapters at a time, which reveals code that
+    /// creates one per message. [`ActorRef::adapt`] on [`myself`](Self::myself) has no limit.
     ///
     /// Each call returns a distinct reference that does not compare equal to earlier ones. If
     /// `started` creates an adapter and subscribes it somewhere, every restart adds a subscriber.

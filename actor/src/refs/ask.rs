@@ -309,9 +309,13 @@ impl<M: Send + 'static, R: Send + 'static> Ask<'_, M, R> {
         }
 
         match self.slot.take_result() {
-            // The timeout expired while waiting for mailbox capacity.
+            // The timeout expired before the message could be enqueued.
             Err(AskError::Expired) if matches!(self.request.stage, Stage::Reserving(..)) => {
-                self.finish(Err(AskError::Full))
+                if self.request.route.is_reachable() {
+                    self.finish(Err(AskError::Full))
+                } else {
+                    self.finish(Err(AskError::Unreachable))
+                }
             }
             result => self.finish(result),
         }

@@ -36,6 +36,17 @@ pub(crate) trait AnyActor: Send + Sync {
         !self.is_stopped()
     }
 
+    /// Returns whether a sender that has to wait does so for capacity, and not for an actor.
+    fn is_reachable(&self) -> bool {
+        true
+    }
+
+    /// Returns whether this is the reference to a sharded actor, which stands for its key.
+    #[cfg(feature = "remote")]
+    fn is_sharded(&self) -> bool {
+        false
+    }
+
     /// Records that this actor has sent a message to one of its ancestors, which is stopping.
     fn record_sent_to_ancestor(&self) {}
 
@@ -143,6 +154,10 @@ impl<T: Forwarder> AnyActor for T {
 
     fn is_stopped(&self) -> bool {
         self.target().is_stopped()
+    }
+
+    fn is_reachable(&self) -> bool {
+        self.target().is_reachable()
     }
 
     fn progress(&self) -> (Option<u64>, usize) {

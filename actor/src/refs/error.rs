@@ -18,7 +18,8 @@ use crate::mailbox::{RefusalReason, Refused};
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SendError<M> {
-    /// The mailbox stayed full until the timeout. Reduce the send rate, or send to another actor.
+    /// The mailbox stayed full until the timeout, or a reference that follows its actor found none
+    /// in time. Reduce the send rate, or send to another actor.
     Timeout(M),
     /// The mailbox is full, and its overflow policy refuses messages instead of making senders
     /// wait.
@@ -227,7 +228,8 @@ pub enum AskError {
     /// Refused: the actor had stopped, or stopped before it reached the message.
     #[error("the actor has stopped")]
     Stopped,
-    /// Refused: the connection to the actor's node was lost before the message was sent.
+    /// Refused: the connection to the actor's node was lost before the message was sent, or a
+    /// reference that follows its actor found none in time.
     #[error("the actor's node is unreachable")]
     Unreachable,
     /// Refused: a newer message displaced this one from the mailbox.

@@ -37,6 +37,8 @@ pub use transport::{IssuedCertificate, TestCa};
 
 // Hidden: for use by the macros or the other Greenroom crates, or documented under `testkit`.
 #[doc(hidden)]
+pub use node::IndirectRef;
+#[doc(hidden)]
 pub use serde;
 #[cfg(feature = "testkit")]
 pub(crate) use transport::memory::LinkModel;

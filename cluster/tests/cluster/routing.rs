@@ -37,6 +37,7 @@ struct Worker {
     key: u32,
     node: String,
     calls: u64,
+    partner: Option<ActorRef<WorkerMsg>>,
     ledger: Arc<Mutex<Ledger>>,
 }
 
@@ -67,6 +68,17 @@ impl Worker {
         sleep(ms(20)).await;
         let other = self.ledger.lock().workers[&self.node].get(&other);
         other.expect("a valid key").locate().await.is_ok()
+    }
+
+    #[message]
+    fn set_partner(&mut self, partner: ActorRef<WorkerMsg>) {
+        self.partner = Some(partner);
+    }
+
+    #[message]
+    async fn consult_partner(&mut self) -> bool {
+        let partner = self.partner.as_ref().expect("it was set");
+        partner.locate().await.is_ok()
     }
 
     #[message]
@@ -123,6 +135,7 @@ fn setup(
             key: *key,
             node: name.clone(),
             calls: 0,
+            partner: None,
             ledger: Arc::clone(&shared),
         };
 
@@ -581,5 +594,22 @@ fn nodes_that_stop_together_do_not_wait_for_each_other() {
         assert!(longest < Some(ms(6_000)), "{longest:?}");
 
         (0..3).for_each(|node| sim.heal(&Stop(node)));
+    });
+}
+
+#[test]
+fn reference_in_a_message_outlives_the_node_that_sent_it() {
+    workers(3, 12, |spawn| spawn).run(0..1, async |sim| {
+        let client = settled(sim).await;
+        let holder = client.key_on(0).await;
+        let partner = client.key_on(1).await;
+
+        let sender = sim.node(2).await;
+        let worker = sender.worker(holder);
+        worker.set_partner(sender.worker(partner)).await.unwrap();
+        assert!(worker.consult_partner().await.unwrap());
+
+        shut_down(sim, 2).await;
+        assert!(client.worker(holder).consult_partner().await.unwrap());
     });
 }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 #[cfg(feature = "testkit")]
 use super::reflection::note_embedded;
 use super::remote_message::{RemoteMessage, fingerprint};
+use super::routed::ShardedRefFn;
 #[cfg(feature = "testkit")]
 use crate::codec::reflection::{Embedded, MessageType, StoredType};
 use crate::dead_letters::Recipient;
@@ -33,6 +34,9 @@ const MAX_ACTORS_PER_ASSOCIATION: usize = 100_000;
 
 /// The maximum length of an actor path in a reference, in bytes. It allows about ten names.
 const MAX_PATH_LEN: usize = 4_096;
+
+/// Precedes the path of a reference that stands for the key of a sharded actor.
+const SHARDED_PREFIX: &str = "sharded:";
 
 /// The error for a reference that exceeds [`MAX_ACTORS_PER_ASSOCIATION`].
 const TOO_MANY_ACTORS: &str = "the limit of 100,000 actor references for this peer is reached";
@@ -180,7 +184,12 @@ impl Association {
             return Ok(WireRef::ReceiverHosted(export_id));
         }
 
-        let path = port.path().as_str().to_owned();
+        let prefix = if port.is_sharded() {
+            SHARDED_PREFIX
+        } else {
+            ""
+        };
+        let path = [prefix, port.path().as_str()].concat();
         if path.len() > MAX_PATH_LEN {
             return Err(PATH_TOO_LONG);
         }
@@ -233,12 +242,18 @@ impl Association {
                     return Err(TOO_MANY_ACTORS);
                 }
 
+                let sharded_path = path.strip_prefix(SHARDED_PREFIX);
                 let actor = self.import(export_id, peer_fingerprint, || Recipient {
-                    path: ActorPath::root(path.trim_start_matches('/')),
+                    path: ActorPath::root(sharded_path.unwrap_or(&path).trim_start_matches('/')),
                     message_type: type_name::<M>(),
                     is_loss_tolerant: M::IS_LOSS_TOLERANT,
                 });
-                Ok(ActorRef::new(Arc::new(RemoteRef::new(self, actor))))
+                let relayed = ActorRef::new(Arc::new(RemoteRef::new(self, actor)));
+
+                // This node's own reference does not depend on the sender. The import is needed in
+                // either case, because dropping it releases the sender's export.
+                let own = sharded_path.and_then(|path| self.sharded_ref(path));
+                Ok(own.unwrap_or(relayed))
             }
             WireRef::ReceiverHosted(export_id) => {
                 let queue = self.exports.lock().queue(&export_id);
@@ -257,6 +272,12 @@ impl Association {
                 Ok(*actor)
             }
         }
+    }
+
+    /// Returns a reference to the sharded actor at `path`, if this node routes to its type.
+    fn sharded_ref<M: RemoteMessage>(&self, path: &str) -> Option<ActorRef<M>> {
+        let (parent, name) = path.rsplit_once('/')?;
+        self.environment.services.get::<ShardedRefFn<M>>(parent)?(name)
     }
 
     /// Returns a stopped reference for use when a message from the peer refers to a local actor

@@ -1,14 +1,19 @@
 //! [`Routed`]: what one node sends to a shard of actors on another.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::remote_message::RemoteMessage;
 use super::versions::Versions;
-use crate::refs::Reply;
+use crate::refs::{ActorRef, Reply};
 use crate::remote::association::codec_scope::Message;
 use crate::remote::wire::StopMode;
+
+/// Returns this node's reference to the sharded actor with a given name. The system's registry has
+/// one for each type, under the path of the actors' parent.
+pub(in crate::remote) type ShardedRefFn<M> = Arc<dyn Fn(&str) -> Option<ActorRef<M>> + Send + Sync>;
 
 /// A request to a shard whose actors handle `M`.
 #[derive(Serialize, Deserialize)]

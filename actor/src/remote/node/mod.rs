@@ -6,11 +6,13 @@ mod dialer;
 mod directory_actor;
 mod duplicate_names;
 mod error;
+mod indirect_ref;
 mod listener;
 #[cfg(feature = "testkit")]
 mod message_types;
 mod peer;
 mod peer_table;
+mod published_name;
 mod reconnecting_ref;
 mod sharing;
 
@@ -50,10 +52,12 @@ use peer_table::PeerTable;
 pub use actor_spec::ActorSpec;
 pub use builder::{NodeBuilder, NodeBuilderExt};
 pub use error::{ConnectError, NodeError, RemoteSpawnError};
+pub use indirect_ref::IndirectRef;
 #[cfg(feature = "testkit")]
 pub use message_types::NodeExt;
 pub use peer::{Peer, PeerEvent};
-pub use reconnecting_ref::{ReconnectingRef, ResolveError};
+pub use published_name::ResolveError;
+pub use reconnecting_ref::ReconnectingRef;
 pub use sharing::ShareError;
 #[cfg(test)]
 pub(super) use sharing::{SenderName, SharingMsg};

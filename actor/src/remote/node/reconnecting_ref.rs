@@ -1,22 +1,28 @@
 //! [`ReconnectingRef`]: a reference to a published actor that survives restarts of its node.
 
 use std::fmt;
-use std::sync::Arc;
+use std::ops::Deref;
+use std::sync::{Arc, OnceLock};
 
-use thiserror::Error;
-
-use super::{ConnectError, Node, Peer};
+use super::Node;
+use super::indirect_ref::IndirectRef;
+use super::published_name::{PublishedName, ResolveError, Resolved};
+use crate::id::ActorPath;
 use crate::refs::ActorRef;
 use crate::remote::link::peer_state::PeerState;
-use crate::remote::messages::lookup::RemoteLookupError;
 use crate::remote::messages::remote_message::RemoteMessage;
 use crate::sync::Mutex;
 
 /// A reference to the actor that a named node [publishes](Node::publish) under a name.
 ///
-/// An [`ActorRef`] is permanently dead once its node restarts or is lost. Keep a `ReconnectingRef`
-/// instead, and [resolve](Self::resolve) it for each use. It never resolves to a different node,
-/// even if that node takes over the address. Clones share the cached result.
+/// The result of a lookup is permanently dead once its node restarts or is lost. A
+/// `ReconnectingRef` repeats the lookup when that is needed. It never reaches a different node,
+/// even if that node takes over the address. Cheap to clone.
+///
+/// It dereferences to an [`ActorRef`]. While the actor cannot be reached, a send waits for up to
+/// its timeout. An ask then fails with [`Unreachable`](crate::AskError::Unreachable), and the cause
+/// is logged. Messages survive a lost connection, like those of [`ActorRef::reliable`]. The
+/// reference never terminates, so to watch one instance of the actor, [resolve](Self::resolve) it.
 ///
 /// ```
 /// use greenroom::prelude::*;
@@ -28,33 +34,17 @@ use crate::sync::Mutex;
 /// # async fn demo(node: Node) -> Result<(), Box<dyn std::error::Error>> {
 /// let counter = ReconnectingRef::<CounterMsg>::new(&node, "shop-2", "counter")
 ///     .address("shop-2:7401");
-/// counter.resolve().await?.add(3).await?;
+/// counter.add(3).await?;
 /// # Ok(()) }
 /// ```
 #[doc(alias = "ActorSelection")]
 pub struct ReconnectingRef<M: RemoteMessage> {
     node: Node,
-    peer: Arc<str>,
-    actor: Arc<str>,
-    address: Option<Arc<str>>,
+    name: PublishedName,
+    /// The result of the last `resolve`.
     cached: Arc<Mutex<Option<Resolved<M>>>>,
-}
-
-type Resolved<M> = (Peer, ActorRef<M>);
-
-/// The error of [`ReconnectingRef::resolve`]. A later attempt may succeed.
-#[derive(Debug, Error)]
-#[non_exhaustive]
-pub enum ResolveError {
-    /// The named node is not a peer, and the reference has no address.
-    #[error("node {0} is not connected: connect to it first, or provide its address")]
-    NoAddress(String),
-    /// The node could not be reached.
-    #[error(transparent)]
-    Connect(#[from] ConnectError),
-    /// The actor could not be looked up.
-    #[error(transparent)]
-    Lookup(#[from] RemoteLookupError),
+    /// The reference for sends, which is created on first use.
+    indirect: Arc<OnceLock<ActorRef<M>>>,
 }
 
 impl<M: RemoteMessage> ReconnectingRef<M> {
@@ -63,10 +53,9 @@ impl<M: RemoteMessage> ReconnectingRef<M> {
     pub fn new(node: &Node, peer: &str, actor: &str) -> Self {
         Self {
             node: node.clone(),
-            peer: peer.into(),
-            actor: actor.into(),
-            address: None,
+            name: PublishedName::new(peer, actor),
             cached: Arc::new(Mutex::new(None)),
+            indirect: Arc::default(),
         }
     }
 
@@ -74,7 +63,8 @@ impl<M: RemoteMessage> ReconnectingRef<M> {
     /// attempt. By default there is no address, and only existing [peers](Node::peers) are reached.
     #[must_use]
     pub fn address(mut self, address: &str) -> Self {
-        self.address = Some(address.into());
+        self.name.address = Some(address.into());
+        self.indirect = Arc::default();
         self
     }
 
@@ -83,42 +73,47 @@ impl<M: RemoteMessage> ReconnectingRef<M> {
     pub fn is_connected(&self) -> bool {
         self.node
             .shared
-            .peer(&self.peer)
+            .peer(&self.name.peer)
             .is_some_and(|peer| peer.state() == PeerState::Connected)
     }
 
-    /// Returns the actor. The result is cached while the actor runs and its node is connected.
+    /// Returns the current instance of the actor, without waiting for one. The result is cached
+    /// while the actor runs and its node is connected.
     ///
     /// # Errors
     ///
-    /// Returns [`ResolveError`] if [connecting](Node::connect_to) or the [lookup](Peer::lookup)
-    /// fails. Neither is retried.
+    /// Returns [`ResolveError`] if [connecting](Node::connect_to) or the
+    /// [lookup](super::Peer::lookup) fails. Neither is retried.
     ///
     /// # Cancel safety
     ///
     /// This method is cancel safe.
     pub async fn resolve(&self) -> Result<ActorRef<M>, ResolveError> {
-        let cached = self.cached.lock().clone();
-        if let Some((peer, actor)) = cached
-            && peer.state() == PeerState::Connected
-            && !actor.is_stopped()
+        if let Some(cached) = &*self.cached.lock()
+            && cached.is_usable()
         {
-            return Ok(actor);
+            return Ok(cached.actor.clone());
         }
 
-        let peer = match &self.address {
-            // Boxed, so that callers do not carry the large handshake future.
-            Some(address) => Box::pin(self.node.connect_to(&self.peer, address)).await?,
-            None => {
-                let peer = self.node.shared.peer(&self.peer);
-                peer.ok_or_else(|| ResolveError::NoAddress(self.peer.as_ref().to_owned()))?
-            }
-        };
+        let resolved = self.name.resolve::<M>(&self.node).await?;
+        let actor = resolved.actor.clone();
 
-        let actor = peer.lookup::<M>(&self.actor).await?;
         // The binding keeps the previous entry until the lock is released.
-        let _previous = self.cached.lock().replace((peer, actor.clone()));
+        let _previous = self.cached.lock().replace(resolved);
         Ok(actor)
+    }
+}
+
+impl<M: RemoteMessage> Deref for ReconnectingRef<M> {
+    type Target = ActorRef<M>;
+
+    fn deref(&self) -> &ActorRef<M> {
+        self.indirect.get_or_init(|| {
+            let path = ActorPath::root(&self.name.peer).child(&self.name.actor);
+            let indirect = IndirectRef::new(&self.node, path);
+            indirect.point_to(self.name.clone());
+            indirect.actor_ref()
+        })
     }
 }
 
@@ -126,10 +121,9 @@ impl<M: RemoteMessage> Clone for ReconnectingRef<M> {
     fn clone(&self) -> Self {
         Self {
             node: self.node.clone(),
-            peer: Arc::clone(&self.peer),
-            actor: Arc::clone(&self.actor),
-            address: self.address.clone(),
+            name: self.name.clone(),
             cached: Arc::clone(&self.cached),
+            indirect: Arc::clone(&self.indirect),
         }
     }
 }
@@ -137,9 +131,9 @@ impl<M: RemoteMessage> Clone for ReconnectingRef<M> {
 impl<M: RemoteMessage> fmt::Debug for ReconnectingRef<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ReconnectingRef")
-            .field("peer", &self.peer)
-            .field("actor", &self.actor)
-            .field("address", &self.address)
+            .field("peer", &self.name.peer)
+            .field("actor", &self.name.actor)
+            .field("address", &self.name.address)
             .finish_non_exhaustive()
     }
 }

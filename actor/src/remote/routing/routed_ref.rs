@@ -277,6 +277,10 @@ impl<M: RemoteMessage> AnyActor for RoutedRef<M> {
         self.router.is_closed()
     }
 
+    fn is_sharded(&self) -> bool {
+        self.endpoint.is_none()
+    }
+
     fn progress(&self) -> (Option<u64>, usize) {
         (None, 0)
     }

@@ -28,7 +28,7 @@ use crate::keyed::{
 use crate::mailbox::{Envelope, HandlerStatus, RefusalReason, StartDecision};
 use crate::refs::{Watcher, WatcherId};
 use crate::remote::messages::remote_message::RemoteMessage;
-use crate::remote::messages::routed::Routed;
+use crate::remote::messages::routed::{Routed, ShardedRefFn};
 use crate::remote::node::Node;
 use crate::remote::warning_limiter::WarningLimiter;
 use crate::runtime::SpawnError;
@@ -191,6 +191,8 @@ where
         Some(RoutedRef::endpoint(&router, get_local, shard, epoch))
     });
 
+    register_sharded_refs(&router, &get_local);
+
     let shared = Arc::clone(&router);
     actors.routing = Some(Arc::new(move |key: &K| {
         let text =
@@ -205,6 +207,23 @@ where
     }));
 
     Ok((actors, router))
+}
+
+/// Lets a reference that arrives in a message use `router`, instead of its sender as a relay.
+fn register_sharded_refs<M: RemoteMessage>(router: &Arc<Router>, get_local: &Arc<GetFn<M>>) {
+    let weak_router = Arc::downgrade(router);
+    let get_local = Arc::downgrade(get_local);
+    let sharded_ref: ShardedRefFn<M> = Arc::new(move |name| {
+        let key = unescape_key(name).into_owned();
+        check_key(&key).ok()?;
+
+        let router = weak_router.upgrade()?;
+        Some(RoutedRef::for_key(&router, get_local.upgrade()?, key))
+    });
+
+    // If the registry is full, such references are relayed like any others.
+    let services = &router.environment().services;
+    services.get_or_insert_with(router.supervisor.path().as_str(), || sharded_ref);
 }
 
 impl Router {

@@ -77,3 +77,25 @@ async fn peer_ref_follows_its_node_and_not_the_address() {
         0
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn send_through_a_reconnecting_ref_waits_for_a_restart_of_its_node() {
+    let network = MemoryNetwork::default();
+    let local = start_node(&network, "here", "shop").await;
+    let first = start_node_at(&network, "there", "there").await;
+    let counter = ReconnectingRef::<Msg>::new(&local.node, "there", "sum").address("there");
+    counter.tell(Msg::Add(1)).await.unwrap();
+    assert_eq!(counter.ask(Msg::Get).await.unwrap(), 1);
+
+    first.system.shutdown().await.unwrap();
+    let error = counter.ask(Msg::Get).await.unwrap_err();
+    assert!(matches!(error, AskError::Unreachable), "{error:?}");
+
+    let restart = async {
+        tokio::time::sleep(ms(2_000)).await;
+        start_node_at(&network, "there", "there").await
+    };
+    let (sent, _second) = tokio::join!(counter.tell(Msg::Add(5)), restart);
+    sent.unwrap();
+    assert_eq!(counter.ask(Msg::Get).await.unwrap(), 5);
+}
