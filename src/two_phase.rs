@@ -2,11 +2,12 @@
 //!
 //! A [`Coordinator`] begins a [`Transaction`], which enlists an operation for each [`Participant`]
 //! by its [`ParticipantKey`]. Either all participants commit or none does, even if nodes crash. A
-//! participant manages a [`TransactionalTable`], or a database with `PostgresResource` (feature
-//! `postgres`). The protocol is that of R\* (Mohan, Lindsay and Obermarck, 1986).
+//! participant manages a [`TransactionalTable`], a database with `PostgresResource` (feature
+//! `postgres`), or a [`ResourceManager`] of your own. The protocol is that of R\* (Mohan, Lindsay
+//! and Obermarck, 1986).
 //!
-//! Everything that a transaction uses stays locked until it finishes. If it takes more than
-//! milliseconds, use a [saga](crate::saga).
+//! Everything that a transaction locks stays locked until it finishes, so transactions are
+//! serializable. If one takes more than milliseconds, use a [saga](crate::saga).
 //!
 //! # Examples
 //!
@@ -24,11 +25,15 @@
 //!
 //! The guide is `docs/protocols/two_phase.md` in the repository.
 
+#[cfg(feature = "testkit")]
+#[doc(inline)]
+pub use greenroom_protocols::two_phase::run_conformance_suite;
 #[doc(inline)]
 pub use greenroom_protocols::two_phase::{
     Coordinator, Decision, EndpointName, InDoubt, NoVoteReason, Participant, ParticipantKey,
-    Presumption, RowLocked, TableOperation, TableTransaction, Transaction, TransactionError,
-    TransactionId, TransactionalTable, TwoPhaseConfig,
+    ParticipantLog, ParticipantRecord, Presumption, ResourceManager, RowLocked, TableOperation,
+    TableTransaction, Transaction, TransactionError, TransactionId, TransactionalTable,
+    TwoPhaseConfig, Vote,
 };
 #[cfg(feature = "postgres")]
 #[doc(inline)]

@@ -161,16 +161,12 @@ pub mod testkit {
     pub use greenroom_cluster::testkit::{SchemaExt, SimulatedClusterExt};
 }
 
-/// The records of coordinators and resource managers.
+/// Coordinators and participants without a `Cluster`, and the log of their decisions.
 #[cfg(feature = "protocols")]
 pub mod two_phase {
-    #[cfg(feature = "testkit")]
-    #[doc(inline)]
-    pub use greenroom_protocols::two_phase::run_conformance_suite;
     #[doc(inline)]
     pub use greenroom_protocols::two_phase::{
         CoordinatorExt, CoordinatorState, DecisionLog, DecisionLogCommand, ParticipantKeyExt,
-        ParticipantLog, ParticipantRecord, ResourceManager, TransactionsInfo, Vote,
-        enable_discovery, run_coordinator_failover,
+        TransactionsInfo, enable_discovery, run_coordinator_failover,
     };
 }

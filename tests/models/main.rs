@@ -4,3 +4,4 @@ mod paxos;
 mod raft;
 mod saga;
 mod two_phase;
+mod two_phase_locking;

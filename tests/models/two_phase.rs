@@ -201,11 +201,7 @@ impl Model for TwoPhaseModel {
         };
 
         let operations = [(1, Vote::Yes), (2, second)].into();
-        let begin = CoordinatorInput::Begin {
-            id: 0,
-            conflict_retries: 0,
-            operations,
-        };
+        let begin = CoordinatorInput::Begin { id: 0, operations };
         state.coordinator.handle(Duration::ZERO, begin);
         state.drain_outputs(COORDINATOR, true);
 

@@ -5,20 +5,29 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use greenroom::Failure;
-use greenroom::two_phase::{ParticipantKey, TransactionId, TwoPhaseConfig};
-use greenroom::unstable::two_phase::{ParticipantLog, ParticipantRecord, ResourceManager, Vote};
+use greenroom::two_phase::{
+    Decision, ParticipantKey, ParticipantLog, ParticipantRecord, ResourceManager, TransactionId,
+    TwoPhaseConfig, Vote,
+};
 use greenroom_support::wait::eventually;
 
 use crate::in_process;
 use crate::rig::{Cli, assert_contains};
 
-/// A resource that keeps its records, and never completes a commit or an abort.
+/// A resource that keeps its requests, and never completes a commit or an abort.
 #[derive(Default)]
-struct Resource(Mutex<Vec<ParticipantRecord>>);
+struct Resource {
+    prepared: Mutex<Vec<ParticipantRecord>>,
+    decisions: Mutex<Vec<(TransactionId, Decision)>>,
+}
 
 impl Resource {
-    fn records(&self) -> Vec<ParticipantRecord> {
-        self.0.lock().expect("no panic").clone()
+    fn prepared(&self) -> Vec<ParticipantRecord> {
+        self.prepared.lock().expect("no panic").clone()
+    }
+
+    fn decisions(&self) -> Vec<(TransactionId, Decision)> {
+        self.decisions.lock().expect("no panic").clone()
     }
 }
 
@@ -27,22 +36,23 @@ impl ResourceManager for Resource {
 
     async fn recover(&self, _: &str) -> Result<ParticipantLog, Failure> {
         let mut log = ParticipantLog::default();
-        self.records().iter().for_each(|record| log.apply(record));
+        self.prepared().iter().for_each(|record| log.apply(record));
         Ok(log)
     }
 
-    async fn prepare(
-        self: Arc<Self>,
-        record: ParticipantRecord,
-        _: Vec<()>,
-    ) -> Result<Vote, Failure> {
-        self.0.lock().expect("no panic").push(record);
+    async fn prepare(&self, record: ParticipantRecord, _: Vec<()>) -> Result<Vote, Failure> {
+        self.prepared.lock().expect("no panic").push(record);
         Ok(Vote::Yes)
     }
 
-    async fn finish(self: Arc<Self>, record: ParticipantRecord, _: bool) -> Result<(), Failure> {
-        self.0.lock().expect("no panic").push(record);
+    async fn finish(&self, record: ParticipantRecord, decision: Decision) -> Result<(), Failure> {
+        let decided = (record.id().clone(), decision);
+        self.decisions.lock().expect("no panic").push(decided);
         pending().await
+    }
+
+    async fn commit_one_phase(&self, _: ParticipantRecord, _: Vec<()>) -> Result<Vote, Failure> {
+        unreachable!("each transaction has two participants")
     }
 
     async fn locks(&self, _: &TransactionId) -> Vec<String> {
@@ -75,25 +85,23 @@ async fn in_doubt() -> (Cli, Arc<Resource>, [TransactionId; 2]) {
     let commit = async || {
         let transaction = coordinator.begin().enlist(&north, &()).enlist(&south, &());
         let _ = tokio::time::timeout(Duration::from_secs(1), transaction.commit()).await;
-        let mut records = resource.records().into_iter();
-        records.any(|record| matches!(record, ParticipantRecord::Finished(..)))
+        !resource.decisions().is_empty()
     };
     eventually("a transaction commits", commit).await;
 
-    let records = resource.records();
-    let finished = records
-        .iter()
-        .find(|record| matches!(record, ParticipantRecord::Finished(..)));
-    let id = finished.expect("a commit").id().clone();
+    let (id, _) = resource.decisions().remove(0);
+    let mut prepared = resource.prepared();
+    prepared.retain(|record| *record.id() == id);
 
-    let ParticipantRecord::Prepared(_, info) = &records[0] else {
-        panic!("the first record is a vote");
-    };
+    let json = serde_json::to_string(&prepared[0]).expect("a record can be encoded");
+    let json = json.replace(&*id.coordinator, "lost.1");
+    prepared.push(serde_json::from_str(&json).expect("only a name has changed"));
+    let orphan = prepared[1].id().clone();
 
-    let mut orphan = id.clone();
-    orphan.coordinator = "lost.1".into();
-    let prepared = [&id, &orphan].map(|id| ParticipantRecord::Prepared(id.clone(), info.clone()));
-    let resource = Arc::new(Resource(Mutex::new(prepared.into())));
+    let resource = Arc::new(Resource {
+        prepared: Mutex::new(prepared),
+        ..Resource::default()
+    });
     second
         .participant(&west, Arc::clone(&resource))
         .await
@@ -142,7 +150,7 @@ async fn only_the_recorded_decision_resolves_a_transaction_without_force() {
         &["not in doubt"],
     )
     .await;
-    assert_eq!(resource.records().len(), 2);
+    assert_eq!(resource.decisions(), []);
 
     assert_contains(
         &cli.ok(&format!("{resolve} commit")).await,
@@ -152,15 +160,11 @@ async fn only_the_recorded_decision_resolves_a_transaction_without_force() {
     cli.ok(&format!("transactions resolve {orphan} abort --force"))
         .await;
     eventually("west has both decisions", async || {
-        resource.records().len() == 4
+        resource.decisions().len() == 2
     })
     .await;
 
-    let records = format!("{:?}", &resource.records()[2..]);
-    let expected = [
-        format!("{id:?}, Decided(Commit)"),
-        format!("{orphan:?}, Decided(Abort)"),
-    ];
-    assert_contains(&records, &[&expected[0], &expected[1]]);
+    let expected = [(id, Decision::Commit), (orphan, Decision::Abort)];
+    assert_eq!(resource.decisions(), expected);
     assert!(!cli.ok("transactions list").await.contains("west"));
 }

@@ -1,11 +1,11 @@
-//! Transactions whose coordinator or participant never returns.
+//! Transactions whose coordinator or participant stops or never returns.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use greenroom::prelude::*;
-use greenroom::testkit::ClusterFault::{Crash, OneWayPartition};
+use greenroom::testkit::ClusterFault::{Crash, OneWayPartition, Stop};
 use greenroom::testkit::SimulatedCluster;
 use greenroom_cluster::Cluster;
 use greenroom_protocols::two_phase::{
@@ -16,7 +16,7 @@ use greenroom_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::shop::{simulation, three_slow_voters};
+use crate::shop::{Deployment, VOTERS, assert_contains, simulation, stop, three_slow_voters};
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Deposit(i64);
@@ -81,12 +81,13 @@ async fn prepare(coordinator: &Coordinator, wallet: &Wallet) {
 fn transactions_of_a_lost_coordinator_are_finished() {
     for is_decided in [false, true] {
         simulate(async |sim, nodes| {
-            let wallets =
-                join_all(["north", "south"].map(|name| Wallet::open(&nodes[4], name))).await;
+            // South is asked only after north has voted.
+            let north = Wallet::open(&nodes[if is_decided { 4 } else { 2 }], "north").await;
+            let wallets = [north, Wallet::open(&nodes[4], "south").await];
             let coordinator = nodes[3].coordinator().await.unwrap();
             transfer(coordinator.clone(), "south").await.unwrap();
 
-            // Either the votes or the decision are never delivered.
+            // Either the last vote or the decision is never delivered.
             if !is_decided {
                 sim.inject(OneWayPartition(4, 3));
             }
@@ -128,12 +129,77 @@ fn lost_participant_blocks_only_its_own_part() {
         sim.inject(Crash(4));
 
         let error = transfer(coordinator.clone(), "south").await.unwrap_err();
-        assert_eq!(
-            error,
-            TransactionError::PrepareTimeout(vec!["south".to_owned()])
-        );
+        assert_eq!(error, TransactionError::PrepareTimeout("south".to_owned()));
 
         transfer(coordinator, "east").await.unwrap();
         assert_eq!(north.cents().await, -15);
     });
+}
+
+#[tokio::test(start_paused = true)]
+async fn participant_on_a_journal_starts_only_on_the_node_that_has_its_data() {
+    let mut deployment = Deployment::default();
+    let nodes = deployment.start_all(&VOTERS).await;
+    Wallet::open(&nodes[0], "north").await;
+    stop(&nodes[0]).await;
+
+    let table = TransactionalTable::<Deposit>::new(nodes[1].journal("north"));
+    let key = ParticipantKey::from_static("north");
+    let second = nodes[1].participant(&key, Arc::new(table)).await;
+    let error = format!("{:#}", Failure::from(second.unwrap_err()));
+    assert_contains(&error, &["has its data on node n1", "empty data"]);
+
+    Wallet::open(&deployment.start("n1").await, "north").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn shutdown_of_a_coordinator_aborts_a_transaction_that_cannot_finish() {
+    let nodes = Deployment::default().start_all(&VOTERS).await;
+    let north = Wallet::open(&nodes[0], "north").await;
+    let coordinator = nodes[1].coordinator().await.unwrap();
+
+    let stop_while_prepared = async {
+        eventually("north has prepared", async || north.is_in_doubt().await).await;
+        stop(&nodes[1]).await;
+    };
+    let (result, ()) = join(transfer(coordinator, "west"), stop_while_prepared).await;
+
+    assert_eq!(result, Err(TransactionError::CoordinatorStopped));
+    assert!(!north.is_in_doubt().await);
+}
+
+#[test]
+fn shutdown_under_load_leaves_no_transaction_prepared() {
+    // The node with both participants or that with the coordinator stops, at varying times.
+    for stopping in [3, 4] {
+        let nodes = simulation(5, async |_| ()).configure(three_slow_voters);
+        nodes.run(0..2, async |sim| {
+            let host = sim.cluster(4).await;
+            let wallets = join_all(["north", "south"].map(|name| Wallet::open(&host, name))).await;
+            let coordinator = sim.cluster(3).await.coordinator().await.unwrap();
+            transfer(coordinator.clone(), "south").await.unwrap();
+
+            let client = async |_| {
+                let mut committed = 0;
+                loop {
+                    match transfer(coordinator.clone(), "south").await {
+                        Ok(()) => committed += 1,
+                        Err(TransactionError::Unknown) => panic!("the outcome is unknown"),
+                        Err(_) => return committed,
+                    }
+                }
+            };
+            let stop_node = async {
+                sleep(Duration::from_millis(100 + sim.seed() * 3)).await;
+                sim.inject(Stop(stopping));
+            };
+            let (committed, ()) = join(join_all((0..4).map(client)), stop_node).await;
+            sleep(Duration::from_millis(50)).await;
+
+            // The tables outlive their node, so they show what it has left behind.
+            let cents = 5 * (1 + committed.iter().sum::<i64>());
+            assert_eq!(wallets[0].cents().await, -cents);
+            assert_eq!(wallets[1].cents().await, cents);
+        });
+    }
 }

@@ -1,7 +1,6 @@
 //! The conformance suite for [`ResourceManager`] implementations.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom_machine::Machine as _;
@@ -11,7 +10,7 @@ use greenroom_protocols_core::two_phase::{
 };
 
 use super::discovery::{EncodedOperations, EndpointName};
-use super::resource_manager::ResourceManager;
+use super::resource_manager::{RawRecord, ResourceManager};
 use super::{NoVoteReason, ParticipantLog, ParticipantRecord, TransactionId, Vote};
 
 /// The participant name that the suite passes to `recover`.
@@ -22,7 +21,8 @@ const NAME: &str = "tested";
 /// - `open` creates the resource manager. Each call must use the same storage, which is initially
 ///   empty.
 /// - `add` builds an operation that adds an amount to the counter for a key. Counters start at
-///   zero, and the operation must fail if the result would be negative.
+///   zero, and the operation must fail if the result would be negative. Adding zero must only read
+///   the counter, as an operation does that checks a condition.
 /// - `value` reads the committed value of the counter for a key.
 ///
 /// # Panics
@@ -40,9 +40,8 @@ pub async fn run_conformance_suite<P: ResourceManager>(
     let suite = Suite { open, add, value };
     suite.prepared_writes_are_visible_only_after_commit().await;
     suite.abort_leaves_no_changes().await;
-    suite
-        .failed_operation_votes_no_and_read_votes_read_only()
-        .await;
+    suite.failed_operation_votes_no().await;
+    suite.read_holds_its_lock().await;
     suite.locks_are_held_until_decision().await;
     suite.sole_participant_commits_in_one_phase().await;
 }
@@ -64,22 +63,22 @@ fn id(number: u64) -> TransactionId {
 fn prepare_info() -> PrepareInfo<EndpointName> {
     PrepareInfo {
         low_watermark: 0,
-        conflict_retries: 0,
+        reserved: 0,
         presumption: Presumption::Abort,
         other_participants: ["another".into()].into(),
     }
 }
 
 fn prepared(number: u64) -> ParticipantRecord {
-    ParticipantRecord::Prepared(id(number), prepare_info())
+    RawRecord::Prepared(id(number), prepare_info()).into()
 }
 
 fn finished(number: u64, decision: Decision) -> ParticipantRecord {
-    ParticipantRecord::Finished(id(number), BranchOutcome::Decided(decision))
+    RawRecord::Finished(id(number), BranchOutcome::Decided(decision)).into()
 }
 
 fn machine(log: ParticipantLog) -> Machine<EndpointName, EncodedOperations> {
-    Machine::open(Duration::ZERO, log, TwoPhaseConfig::default())
+    Machine::open(Duration::ZERO, log.0, TwoPhaseConfig::default())
 }
 
 /// Returns the transactions that a participant recovered from `log` considers in doubt.
@@ -110,18 +109,18 @@ where
     A: Fn(&str, i64) -> P::Operation,
     V: AsyncFn(&P, &str) -> i64,
 {
-    async fn open(&self) -> (Arc<P>, ParticipantLog) {
+    async fn open(&self) -> (P, ParticipantLog) {
         let resource = (self.open)().await;
         let log = resource
             .recover(NAME)
             .await
             .unwrap_or_else(|error| panic!("expected `recover` to succeed: {error}"));
-        (Arc::new(resource), log)
+        (resource, log)
     }
 
     async fn prepare(
         &self,
-        resource: &Arc<P>,
+        resource: &P,
         record: ParticipantRecord,
         operations: &[(&str, i64)],
     ) -> Vote {
@@ -129,14 +128,13 @@ where
             .iter()
             .map(|(key, amount)| (self.add)(key, *amount))
             .collect();
-        let vote = Arc::clone(resource).prepare(record, operations).await;
+        let vote = resource.prepare(record, operations).await;
         vote.unwrap_or_else(|error| panic!("expected `prepare` to succeed: {error}"))
     }
 
-    async fn finish(&self, resource: &Arc<P>, number: u64, decision: Decision) {
-        let is_forced = true;
-        Arc::clone(resource)
-            .finish(finished(number, decision), is_forced)
+    async fn finish(&self, resource: &P, number: u64, decision: Decision) {
+        resource
+            .finish(finished(number, decision), decision)
             .await
             .unwrap_or_else(|error| panic!("expected {decision:?} to succeed: {error}"));
     }
@@ -157,10 +155,6 @@ where
         let vote = self.prepare(&resource, prepared(1), &operations).await;
         assert_eq!(vote, Vote::Yes);
         assert_eq!(self.values(&resource, ["a", "b"]).await, [0, 0]);
-        assert!(
-            !resource.locks(&id(1)).await.is_empty(),
-            "expected a prepared transaction to hold locks"
-        );
 
         drop(resource);
 
@@ -170,8 +164,9 @@ where
             [1].into(),
             "expected the prepared transaction to be in doubt after recovery"
         );
-        assert!(
-            !resource.locks(&id(1)).await.is_empty(),
+        assert_eq!(
+            self.prepare(&resource, prepared(11), &[("a", 1)]).await,
+            Vote::No(NoVoteReason::LockConflict),
             "expected a prepared transaction to hold its locks after recovery"
         );
 
@@ -219,7 +214,7 @@ where
         );
     }
 
-    async fn failed_operation_votes_no_and_read_votes_read_only(&self) {
+    async fn failed_operation_votes_no(&self) {
         let (resource, _) = self.open().await;
         let vote = self
             .prepare(&resource, prepared(4), &[("b", 3), ("a", -8)])
@@ -233,14 +228,19 @@ where
             resource.locks(&id(4)).await.is_empty(),
             "expected no locks after a no vote"
         );
+    }
 
-        // Adding zero changes nothing, so the operation is read-only.
+    async fn read_holds_its_lock(&self) {
+        let (resource, _) = self.open().await;
         let vote = self.prepare(&resource, prepared(5), &[("a", 0)]).await;
-        assert_eq!(vote, Vote::ReadOnly);
-        assert!(
-            resource.locks(&id(5)).await.is_empty(),
-            "expected no locks after a read-only vote"
+        assert_eq!(vote, Vote::Yes);
+
+        assert_eq!(
+            self.prepare(&resource, prepared(12), &[("a", 1)]).await,
+            Vote::No(NoVoteReason::LockConflict),
+            "expected what a prepared transaction has read to be locked"
         );
+        self.finish(&resource, 5, Decision::Commit).await;
     }
 
     async fn locks_are_held_until_decision(&self) {
@@ -265,11 +265,12 @@ where
 
     async fn sole_participant_commits_in_one_phase(&self) {
         let (resource, _) = self.open().await;
-        let one_phase = finished(10, Decision::Commit);
-        assert_eq!(
-            self.prepare(&resource, one_phase, &[("a", 1)]).await,
-            Vote::Yes
-        );
+        let operations = vec![(self.add)("a", 1)];
+        let vote = resource
+            .commit_one_phase(finished(10, Decision::Commit), operations)
+            .await;
+        let vote = vote.unwrap_or_else(|error| panic!("expected a one-phase commit: {error}"));
+        assert_eq!(vote, Vote::Yes);
 
         drop(resource);
 

@@ -6,10 +6,11 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use greenroom::codec::{self, CodecError};
 use greenroom::{
-    ActorRef, ActorResult, AskError, Context, Failure, Outcome, Reply, SpawnError, System,
+    ActorRef, ActorResult, AskError, Context, Failure, Outcome, Reply, ServiceKey, SpawnError,
+    System,
 };
 use greenroom_protocols_core::two_phase::{
     CommitError, Coordinator as Machine, CoordinatorInput, CoordinatorOutput, NoVoteReason,
@@ -34,6 +35,10 @@ use crate::replicated_log::ReplicatedLog;
 /// about a millisecond.
 const CONFLICT_BACKOFF: RangeInclusive<Duration> =
     Duration::from_millis(1)..=Duration::from_millis(200);
+
+/// The coordinators of this system. One that is sent a `Reply` stops taking transactions, and
+/// replies once it has finished those that it has.
+static LOCAL_COORDINATORS: ServiceKey<Reply<()>> = ServiceKey::new("greenroom/local-coordinators");
 
 /// A handle to a two-phase commit coordinator, which commits a transaction at all of its
 /// participants or at none. Cheap to clone.
@@ -72,14 +77,14 @@ pub enum TransactionError {
         /// The reason the participant voted no.
         reason: NoVoteReason,
     },
-    /// These participants did not vote within `prepare_timeout`. The transaction was aborted.
-    #[error("transaction aborted: timed out waiting for votes from {}", .0.join(", "))]
-    PrepareTimeout(Vec<String>),
+    /// This participant did not vote within `prepare_timeout`. The transaction was aborted.
+    #[error("transaction aborted: timed out waiting for the vote of {0}")]
+    PrepareTimeout(String),
     /// The coordinator has too many transactions in flight. The transaction was not started.
     #[error("transaction not started: the coordinator is overloaded")]
     Overloaded,
-    /// The coordinator has stopped. The transaction was not started.
-    #[error("transaction not started: the coordinator has stopped")]
+    /// The coordinator has stopped or is stopping. The transaction was not started, or was aborted.
+    #[error("transaction not committed: the coordinator has stopped")]
     CoordinatorStopped,
     /// The coordinator was lost, or the sole participant did not respond. The transaction commits
     /// at all participants or at none, but the outcome is unknown.
@@ -102,9 +107,10 @@ impl From<CommitError<EndpointName>> for TransactionError {
             },
             CommitError::Overloaded => Self::Overloaded,
             CommitError::Unknown(_) => Self::Unknown,
-            CommitError::PrepareTimeout(participants) => {
-                Self::PrepareTimeout(participants.iter().map(ToString::to_string).collect())
+            CommitError::PrepareTimeout(participant) => {
+                Self::PrepareTimeout(participant.to_string())
             }
+            CommitError::Stopped => Self::CoordinatorStopped,
         }
     }
 }
@@ -151,7 +157,7 @@ impl Coordinator {
         };
 
         Ok(Self {
-            supervisor: RecoverySupervisor::spawn(system, name, factory).await?,
+            supervisor: RecoverySupervisor::spawn(system, name, factory, None).await?,
             system: system.clone(),
             conflict_retry_timeout,
             outcomes: Arc::default(),
@@ -169,12 +175,10 @@ impl Coordinator {
 
     async fn commit(
         &self,
-        conflict_retries: u32,
         operations: BTreeMap<EndpointName, EncodedOperations>,
     ) -> Result<(), TransactionError> {
         let request = |reply| {
             RecoveryMsg::Forward(DriverMsg::Host(CoordinatorMsg::Commit(CommitRequest {
-                conflict_retries,
                 operations,
                 reply,
             })))
@@ -272,7 +276,8 @@ pub struct Transaction<'a> {
 
 impl<'a> Transaction<'a> {
     /// Adds `operation` for `participant`. A participant executes its operations in the order in
-    /// which they were enlisted.
+    /// which they were enlisted. The participants take their turns in the order of their names, so
+    /// transactions cannot deadlock across them.
     pub fn enlist<W: Serialize + DeserializeOwned>(
         mut self,
         participant: &ParticipantKey<W>,
@@ -299,7 +304,8 @@ impl<'a> Transaction<'a> {
     /// [`TwoPhaseConfig::presumption`]).
     ///
     /// After a lock conflict, the transaction is retried until [`TwoPhaseConfig::prepare_timeout`]
-    /// has elapsed.
+    /// has elapsed. A shutdown gives it half of the system's
+    /// [`stop_grace`](System::stop_grace) to collect its votes, and then aborts it.
     ///
     /// # Errors
     ///
@@ -333,10 +339,7 @@ impl<'a> Transaction<'a> {
                 .full_jitter()
                 .limit(*retry_timeout);
             loop {
-                let outcome = self
-                    .coordinator
-                    .commit(retry.retries(), self.operations.clone())
-                    .await;
+                let outcome = self.coordinator.commit(self.operations.clone()).await;
 
                 let is_conflict = matches!(
                     outcome,
@@ -379,7 +382,6 @@ impl fmt::Debug for Transaction<'_> {
 
 /// A request to commit `operations` atomically.
 pub(super) struct CommitRequest {
-    conflict_retries: u32,
     operations: BTreeMap<EndpointName, EncodedOperations>,
     reply: Reply<Result<(), CommitError<EndpointName>>>,
 }
@@ -388,6 +390,8 @@ pub(super) struct CommitRequest {
 pub(super) enum CoordinatorMsg {
     Peer(PeerEvent),
     Commit(CommitRequest),
+    /// Refuses new transactions, and replies once all callers have their outcome.
+    Drain(Reply<()>),
     /// A write to the decision store failed.
     StoreFailed(Failure),
 }
@@ -400,6 +404,8 @@ pub(super) struct CoordinatorHost {
     /// The callers that are waiting for an outcome, by request ID.
     waiters: BTreeMap<u64, Reply<Result<(), CommitError<EndpointName>>>>,
     last_request_id: u64,
+    /// The callers that wait for the end of a drain. `None` unless one has begun.
+    drain_waiters: Option<Vec<Reply<()>>>,
 }
 
 /// The storage backend and configuration from which a coordinator is recovered.
@@ -436,10 +442,36 @@ impl Recover for CoordinatorFactory {
             store: recovered.store,
             waiters: BTreeMap::new(),
             last_request_id: 0,
+            drain_waiters: None,
         };
 
         Ok((recovered.qualified_name, Driver::new(machine, host)))
     }
+
+    async fn drain(
+        coordinator: &ActorRef<DriverMsg<CoordinatorHost>>,
+        system: &System,
+    ) -> ActorResult {
+        let drain = coordinator.ask(|reply| DriverMsg::Host(CoordinatorMsg::Drain(reply)));
+        drain.timeout(system.stop_grace()).await.map_err(|error| {
+            Failure::message(format!(
+                "the coordinator could not decide all its transactions, so their participants stay \
+                 in doubt until it or a replacement runs: {error}"
+            ))
+        })
+    }
+}
+
+/// Waits until the coordinators of `system` have finished their transactions. Each one reports by
+/// itself if it cannot.
+pub(super) fn drain_local_coordinators(system: &System) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        let coordinators = system.receptionist().find(&LOCAL_COORDINATORS);
+        let drains = coordinators
+            .iter()
+            .map(|coordinator| coordinator.ask(|reply| reply).timeout(system.stop_grace()));
+        join_all(drains).await;
+    })
 }
 
 impl Host for CoordinatorHost {
@@ -448,6 +480,18 @@ impl Host for CoordinatorHost {
 
     async fn started(&mut self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
         self.store.attach(ctx)?;
+
+        let drain = ctx.adapt(|reply| DriverMsg::Host(CoordinatorMsg::Drain(reply)))?;
+        if !ctx
+            .system()
+            .receptionist()
+            .register(&LOCAL_COORDINATORS, &drain)
+        {
+            return Err(Failure::message(
+                "cannot register the coordinator: too many names in the system",
+            ));
+        }
+
         EndpointDirectory::register(ctx, |event| DriverMsg::Host(CoordinatorMsg::Peer(event)))
     }
 
@@ -455,27 +499,34 @@ impl Host for CoordinatorHost {
         &mut self,
         message: CoordinatorMsg,
         _: &Self::Machine,
-        _: &mut Context<Driver<Self>>,
+        ctx: &mut Context<Driver<Self>>,
     ) -> Result<Option<CoordinatorInput<EndpointName, EncodedOperations>>, Failure> {
         Ok(match message {
             CoordinatorMsg::Peer(event) => {
                 let received = self.directory.receive(event);
                 received.map(|(from, message)| CoordinatorInput::Received(from, message))
             }
-            CoordinatorMsg::Commit(CommitRequest {
-                conflict_retries,
-                operations,
-                reply,
-            }) => {
+            CoordinatorMsg::Commit(request) if self.drain_waiters.is_some() => {
+                request.reply.send(Err(CommitError::Stopped));
+                None
+            }
+            CoordinatorMsg::Commit(CommitRequest { operations, reply }) => {
                 self.last_request_id += 1;
                 let id = self.last_request_id;
                 self.waiters.insert(id, reply);
 
-                Some(CoordinatorInput::Begin {
-                    id,
-                    conflict_retries,
-                    operations,
-                })
+                Some(CoordinatorInput::Begin { id, operations })
+            }
+            CoordinatorMsg::Drain(reply) => {
+                if self.drain_waiters.is_none() {
+                    // The other half is for the decisions that are being written.
+                    let delay = ctx.system().stop_grace() / 2;
+                    let abort = DriverMsg::Input(CoordinatorInput::AbortUndecided);
+                    ctx.set_timer("abort", delay, abort)?;
+                }
+
+                self.drain_waiters.get_or_insert_default().push(reply);
+                None
             }
             CoordinatorMsg::StoreFailed(failure) => return Err(failure),
         })
@@ -499,5 +550,15 @@ impl Host for CoordinatorHost {
         }
 
         Ok(())
+    }
+
+    fn after_outputs(&mut self) {
+        if self.waiters.is_empty()
+            && let Some(drain_waiters) = &mut self.drain_waiters
+        {
+            for reply in drain_waiters.drain(..) {
+                reply.send(());
+            }
+        }
     }
 }

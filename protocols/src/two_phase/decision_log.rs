@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use greenroom::{ActorRef, ActorResult, Context, Failure};
 use greenroom_protocols_core::two_phase::{
     CoordinatorInput, CoordinatorLog, CoordinatorRecord, Decision,
@@ -34,6 +35,9 @@ pub struct DecisionLog {
     /// The highest epoch of a retired coordinator. New ones start above it, so that a name that is
     /// used again repeats no transaction ID.
     retired_epoch: u64,
+    /// The node of each participant whose resource is not shared.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    participant_nodes: BTreeMap<EndpointName, String>,
 }
 
 /// The current epoch and log records of one coordinator in a [`DecisionLog`].
@@ -59,6 +63,9 @@ pub enum DecisionLogCommand {
     /// Removes the named coordinator. The response is `None` if it is not in the given epoch, or
     /// has a decision that a participant has not acknowledged.
     Retire(EndpointName, u64),
+    /// Records that the named participant has its data on the given node, unless it has a node
+    /// already. The response is `None`.
+    BindParticipant(EndpointName, String),
 }
 
 /// A coordinator that has state in a [`DecisionLog`].
@@ -134,6 +141,10 @@ impl StateMachine for DecisionLog {
 
                 self.retired_epoch = self.retired_epoch.max(epoch);
                 self.coordinators.remove(&name)
+            }
+            DecisionLogCommand::BindParticipant(name, node) => {
+                self.participant_nodes.entry(name).or_insert(node);
+                None
             }
         }
     }
@@ -328,6 +339,39 @@ impl DecisionStore {
 
         Ok(())
     }
+}
+
+/// Records that the data of `participant` is on `node`. Fails if it is on another one.
+pub(super) fn bind_participant<'a>(
+    log: &'a ReplicatedLog<DecisionLog>,
+    participant: EndpointName,
+    node: &'a str,
+) -> BoxFuture<'a, ActorResult> {
+    Box::pin(async move {
+        let name = EndpointName::clone(&participant);
+        let query = move |log: &DecisionLog| log.participant_nodes.get(&name).cloned();
+
+        // A binding never changes, so a restart needs no quorum.
+        let mut owner = log.read_local(query.clone()).await.ok().flatten();
+        if owner.is_none() {
+            let name = EndpointName::clone(&participant);
+            let bind = DecisionLogCommand::BindParticipant(name, node.to_owned());
+            propose_with_retry(log, &bind).await?;
+
+            let retry = Retry::fixed(PROPOSE_RETRY_DELAY, log.system());
+            let read = move || log.read(query.clone());
+            owner = retry.run(read, ProposeError::is_transient).await?;
+        }
+
+        match owner {
+            Some(owner) if owner != node => Err(Failure::message(format!(
+                "participant {participant:?} has its data on node {owner}, and would begin with \
+                 empty data here; start it only on a node of that name, or use a resource that \
+                 the nodes share, such as `PostgresResource`"
+            ))),
+            _ => Ok(()),
+        }
+    })
 }
 
 /// Proposes `command`, retrying for as long as the log has no leader, is overloaded or reports an

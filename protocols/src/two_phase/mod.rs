@@ -20,27 +20,21 @@ mod transactional_table;
 #[cfg(test)]
 mod golden_tests;
 
-use greenroom_protocols_core::two_phase as core;
-
 #[cfg(feature = "testkit")]
 pub use conformance::run_conformance_suite;
 pub use coordinator::{
     Coordinator, CoordinatorExt, Transaction, TransactionError, TransactionsInfo,
 };
-#[doc(inline)]
-pub use core::{Decision, NoVoteReason, Presumption, TransactionId, TwoPhaseConfig, Vote};
 pub use decision_log::{CoordinatorState, DecisionLog, DecisionLogCommand};
 pub use discovery::{EndpointName, ParticipantKey, enable_discovery};
 pub use failover::run_coordinator_failover;
+#[doc(inline)]
+pub use greenroom_protocols_core::two_phase::{
+    Decision, NoVoteReason, Presumption, TransactionId, TwoPhaseConfig, Vote,
+};
 pub use participant::{InDoubt, Participant, ParticipantKeyExt};
 #[cfg(feature = "postgres")]
 pub use postgres_resource::{DatabaseError, PostgresResource, SqlOperation};
-pub use resource_manager::ResourceManager;
+pub use resource_manager::{ParticipantLog, ParticipantRecord, ResourceManager};
 pub use table_transaction::{RowLocked, TableTransaction};
 pub use transactional_table::{TableOperation, TransactionalTable};
-
-/// A record that a participant persists for a transaction.
-pub type ParticipantRecord = core::ParticipantRecord<EndpointName>;
-
-/// The state that a participant recovers from its persisted records.
-pub type ParticipantLog = core::ParticipantLog<EndpointName>;

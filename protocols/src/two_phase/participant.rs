@@ -9,21 +9,29 @@ use greenroom::{
 };
 use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::two_phase::{
-    Decision, Participant as Machine, ParticipantInput, ParticipantOutput, TwoPhaseConfig,
+    BranchOutcome, Decision, Participant as Machine, ParticipantInput, ParticipantOutput,
+    TwoPhaseConfig,
 };
 use tokio::time::sleep;
 
+use super::coordinator::drain_local_coordinators;
+use super::decision_log::{DecisionLog, bind_participant};
 use super::discovery::{
-    EncodedOperations, EndpointDirectory, EndpointName, ParticipantKey, PeerEvent,
+    EncodedOperations, EndpointDirectory, EndpointName, ParticipantKey, PeerEvent, validate_name,
 };
 use super::recovery_supervisor::{Recover, RecoveryMsg, RecoverySupervisor};
-use super::resource_manager::ResourceManager;
-use super::{NoVoteReason, ParticipantRecord, TransactionId, Vote};
+use super::resource_manager::{RawRecord, ResourceManager};
+use super::{NoVoteReason, TransactionId, Vote};
 use crate::host::{Driver, DriverMsg, Host, WarningLimiter};
+use crate::lock::Locks;
+use crate::replicated_log::ReplicatedLog;
 use crate::statistics::{Sample, samples};
 
 /// A handle to a two-phase commit participant, which runs until its system shuts down. Cheap to
 /// clone.
+///
+/// If its resource is [shared](ResourceManager::is_shared), it may be a standby for the participant
+/// on another node. A standby has no transactions.
 pub struct Participant<P: ResourceManager> {
     resource: Arc<P>,
     supervisor: ActorRef<RecoveryMsg<ParticipantHost<P>>>,
@@ -61,6 +69,28 @@ pub trait ParticipantKeyExt<W> {
         resource: Arc<P>,
         config: TwoPhaseConfig,
     ) -> impl Future<Output = Result<Participant<P>, SpawnError>> + Send;
+
+    /// Like [`open`](Self::open), but makes sure that only one node is the participant.
+    ///
+    /// For a [shared](ResourceManager::is_shared) resource, that is the holder of a lock in
+    /// `locks`, and the others stand by. Otherwise it is the first `node`, which `decisions`
+    /// records.
+    ///
+    /// # Errors
+    ///
+    /// Also fails if the resource is not shared, and the participant belongs to another node.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the participant is not started, but may belong to this node.
+    fn open_exclusive<P: ResourceManager<Operation = W>>(
+        &self,
+        node: &str,
+        decisions: &ReplicatedLog<DecisionLog>,
+        locks: &ReplicatedLog<Locks>,
+        resource: Arc<P>,
+        config: TwoPhaseConfig,
+    ) -> impl Future<Output = Result<Participant<P>, SpawnError>> + Send;
 }
 
 #[doc(hidden)]
@@ -71,19 +101,62 @@ impl<W> ParticipantKeyExt<W> for ParticipantKey<W> {
         resource: Arc<P>,
         config: TwoPhaseConfig,
     ) -> Result<Participant<P>, SpawnError> {
-        let factory = ParticipantFactory {
-            resource: Arc::clone(&resource),
-            config,
+        Participant::spawn(system, self.name(), resource, config, None).await
+    }
+
+    async fn open_exclusive<P: ResourceManager<Operation = W>>(
+        &self,
+        node: &str,
+        decisions: &ReplicatedLog<DecisionLog>,
+        locks: &ReplicatedLog<Locks>,
+        resource: Arc<P>,
+        config: TwoPhaseConfig,
+    ) -> Result<Participant<P>, SpawnError> {
+        let name = validate_name(self.name()).map_err(|error| SpawnError::Failed(error.into()))?;
+        let locks = if resource.is_shared() {
+            Some(locks.clone())
+        } else {
+            let bound = bind_participant(decisions, name, node).await;
+            bound.map_err(SpawnError::Failed)?;
+            None
         };
-        let supervisor = RecoverySupervisor::spawn(system, self.name(), factory).await?;
-        Ok(Participant {
-            resource,
-            supervisor,
-        })
+
+        Participant::spawn(decisions.system(), self.name(), resource, config, locks).await
     }
 }
 
 impl<P: ResourceManager> Participant<P> {
+    async fn spawn(
+        system: &System,
+        name: &str,
+        resource: Arc<P>,
+        config: TwoPhaseConfig,
+        locks: Option<ReplicatedLog<Locks>>,
+    ) -> Result<Self, SpawnError> {
+        let factory = ParticipantFactory {
+            resource: Arc::clone(&resource),
+            config,
+        };
+        let supervisor = RecoverySupervisor::spawn(system, name, factory, locks).await?;
+        Ok(Self {
+            resource,
+            supervisor,
+        })
+    }
+
+    /// Returns `true` if this node waits to take over from the participant on another node.
+    ///
+    /// # Errors
+    ///
+    /// Returns an [`AskError`] if the participant has stopped, or its recovery takes too long.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe: it has no side effects.
+    pub async fn is_standby(&self) -> Result<bool, AskError> {
+        self.supervisor.ask(RecoveryMsg::IsStandby).await
+    }
+
     /// Returns the in-doubt transactions and their locks, oldest first.
     ///
     /// # Errors
@@ -95,6 +168,10 @@ impl<P: ResourceManager> Participant<P> {
     ///
     /// This method is cancel safe: it has no side effects.
     pub async fn in_doubt(&self) -> Result<Vec<InDoubt>, AskError> {
+        if self.is_standby().await? {
+            return Ok(Vec::new());
+        }
+
         let query = DriverMsg::query(|machine: &Machine<EndpointName, EncodedOperations>, now| {
             let in_doubt = machine.in_doubt().map(|transaction| InDoubt {
                 id: transaction.id.clone(),
@@ -122,17 +199,27 @@ impl<P: ResourceManager> Participant<P> {
         let query = DriverMsg::query(|machine: &Machine<EndpointName, EncodedOperations>, _| {
             machine.coordinator_usage()
         });
+        let is_standby = self.is_standby().await?;
+        let mut all = samples! {
+            /// 1 if this node runs the participant, and 0 if it is a standby.
+            "greenroom_participant_active" => u64::from(!is_standby),
+        };
+        if is_standby {
+            return Ok(all);
+        }
+
         let (count, limit) = self
             .supervisor
             .ask(|reply| RecoveryMsg::Forward(query(reply)))
             .await?;
 
-        Ok(samples! {
+        all.extend(samples! {
             /// Coordinators whose transactions the participant remembers.
             "greenroom_participant_coordinators" => count,
             /// The number of coordinators at which the participant refuses new ones.
             "greenroom_participant_coordinators_limit" => limit,
-        })
+        });
+        Ok(all)
     }
 
     /// Forces `decision` on the [in-doubt](Self::in_doubt) transaction `id` (a heuristic decision).
@@ -146,7 +233,7 @@ impl<P: ResourceManager> Participant<P> {
     ///
     /// # Errors
     ///
-    /// Returns an [`AskError`] if the participant has stopped.
+    /// Returns an [`AskError`] if the participant has stopped or is a standby.
     ///
     /// # Cancel safety
     ///
@@ -176,6 +263,11 @@ impl<P: ResourceManager> Participant<P> {
     ///
     /// This method is cancel safe: it has no side effects.
     pub async fn wait_idle(&self) -> Result<(), AskError> {
+        let is_standby = self.supervisor.ask(RecoveryMsg::IsStandby);
+        if is_standby.timeout(Duration::MAX).await? {
+            return Ok(());
+        }
+
         let wait_idle =
             |reply| RecoveryMsg::Forward(DriverMsg::Host(ParticipantMsg::WaitIdle(reply)));
         self.supervisor.ask(wait_idle).timeout(Duration::MAX).await
@@ -247,7 +339,7 @@ impl<P: ResourceManager> Recover for ParticipantFactory<P> {
 
         let max_in_flight = config.values().max_in_flight.min(MAX_IN_FLIGHT);
         let config = config.clone().max_in_flight(max_in_flight);
-        let machine = Machine::open(Duration::ZERO, log, config).with_jitter(jitter_seed);
+        let machine = Machine::open(Duration::ZERO, log.0, config).with_jitter(jitter_seed);
 
         let host = ParticipantHost {
             resource: Arc::clone(resource),
@@ -257,6 +349,22 @@ impl<P: ResourceManager> Recover for ParticipantFactory<P> {
         };
 
         Ok((EndpointName::clone(name), Driver::new(machine, host)))
+    }
+
+    async fn drain(participant: &ActorRef<DriverMsg<Self::Host>>, system: &System) -> ActorResult {
+        // They may stop later, but their transactions need this participant.
+        drain_local_coordinators(system).await;
+
+        let drain = participant.tell(DriverMsg::Input(ParticipantInput::Drain));
+        drain.await.map_err(|error| error.without_message())?;
+
+        let wait_idle = participant.ask(|reply| DriverMsg::Host(ParticipantMsg::WaitIdle(reply)));
+        wait_idle.timeout(system.stop_grace()).await.map_err(|error| {
+            Failure::message(format!(
+                "the participant could not finish all its transactions, so they keep their locks \
+                 until it runs again and reaches their coordinator: {error}"
+            ))
+        })
     }
 }
 
@@ -280,7 +388,7 @@ impl<P: ResourceManager> ParticipantHost<P> {
 
     fn prepare(
         &mut self,
-        record: ParticipantRecord,
+        record: RawRecord,
         operations: &EncodedOperations,
         ctx: &mut Context<Driver<Self>>,
     ) -> ActorResult {
@@ -293,7 +401,10 @@ impl<P: ResourceManager> ParticipantHost<P> {
         let resource = Arc::clone(&self.resource);
         let prepare = async move {
             let vote = match operations {
-                Ok(operations) => resource.prepare(record, operations).await?,
+                Ok(operations) if matches!(record, RawRecord::Finished(..)) => {
+                    resource.commit_one_phase(record.into(), operations).await?
+                }
+                Ok(operations) => resource.prepare(record.into(), operations).await?,
                 Err(error) => Vote::No(NoVoteReason::Declined(error.to_string())),
             };
             Ok(Some(ParticipantInput::Prepared(id, vote)))
@@ -366,9 +477,13 @@ impl<P: ResourceManager> Host for ParticipantHost<P> {
             }
             ParticipantOutput::Finish { record, is_forced } => {
                 let resource = Arc::clone(&self.resource);
-                let id = record.id().clone();
+                let RawRecord::Finished(id, BranchOutcome::Decided(decision)) = record.clone()
+                else {
+                    unreachable!("a transaction is finished only with a decision");
+                };
+
                 let finish = async move {
-                    resource.finish(record, is_forced).await?;
+                    resource.finish(record.into(), decision).await?;
                     Ok(is_forced.then_some(ParticipantInput::Finished(id)))
                 };
 

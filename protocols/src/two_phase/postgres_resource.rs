@@ -16,14 +16,13 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
-use tokio::sync::OnceCell;
 use tokio::time::sleep;
 use tokio_postgres::error::{Severity, SqlState};
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Row};
 
 use super::discovery::EndpointName;
-use super::resource_manager::ResourceManager;
+use super::resource_manager::{RawLog, RawRecord, ResourceManager};
 use super::{NoVoteReason, ParticipantLog, ParticipantRecord, TransactionId, Vote};
 use crate::error_chain::format_chain;
 use crate::host::WarningLimiter;
@@ -43,6 +42,9 @@ const PRUNE_INTERVAL: u64 = 1_000;
 /// An operation that a [`PostgresResource`] executes as part of a transaction.
 pub trait SqlOperation: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// Executes the operation on `client`, inside a transaction that is already open.
+    ///
+    /// The locks that it takes are held until the transaction is decided. A plain `SELECT` takes
+    /// none on rows, so check a condition with `SELECT .. FOR SHARE`.
     ///
     /// The operation must not end the transaction, for example with `COMMIT`, or create session
     /// state that outlives it.
@@ -69,9 +71,9 @@ pub trait SqlOperation: Serialize + DeserializeOwned + Send + Sync + 'static {
 /// later change of the server's default, so set all three with `ALTER ROLE`.
 pub struct PostgresResource<W> {
     postgres: Postgres,
-    /// This process's ownership epoch for the participant. It is assigned only once, so that a
-    /// fenced process cannot take the participant back.
-    epoch: OnceCell<i64>,
+    /// This process's ownership epoch for the participant. It is kept until a recovery has reported
+    /// that the process is fenced, so that a mere reconnect does not take the participant back.
+    epoch: Mutex<Option<i64>>,
     session: Mutex<Option<Arc<Session>>>,
     operation: PhantomData<fn(W)>,
 }
@@ -90,14 +92,6 @@ struct Session {
     transactions: AtomicU64,
 }
 
-/// When the outcome of a transaction is inserted into `greenroom_transactions`.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Recording {
-    /// Only if the SQL transaction has changed something.
-    IfWritten,
-    Always,
-}
-
 /// An error that prevents a database from taking part in transactions.
 #[derive(Debug, Error)]
 #[non_exhaustive]
@@ -113,7 +107,8 @@ pub enum DatabaseError {
          ROLE .. SET {0}`, or connect without a pooler"
     )]
     UnsafeSetting(&'static str),
-    /// Another process has opened this participant. This one must not continue.
+    /// Another process has opened this participant. In a `Cluster`, the node that holds the
+    /// participant's lock takes it back.
     #[error("this process is fenced: another one has taken over participant {0:?}")]
     Fenced(String),
     /// [`SqlOperation::execute`] ran `COMMIT` or `ROLLBACK`. Any changes that it committed cannot
@@ -138,7 +133,7 @@ impl<W: SqlOperation> PostgresResource<W> {
     pub fn new(postgres: &Postgres) -> Self {
         Self {
             postgres: postgres.clone(),
-            epoch: OnceCell::new(),
+            epoch: Mutex::default(),
             session: Mutex::default(),
             operation: PhantomData,
         }
@@ -149,6 +144,22 @@ impl<W: SqlOperation> PostgresResource<W> {
             .lock()
             .clone()
             .ok_or_else(|| Failure::message("the participant is not open"))
+    }
+
+    /// Executes `operations`, and prepares them or, if `record` is `Finished`, commits them.
+    async fn execute(&self, record: &RawRecord, operations: &[W]) -> Result<Vote, Failure> {
+        let session = self.session()?;
+        let transaction = session.phase_one.begin().await?;
+        let result = session
+            .execute_and_prepare(transaction, record, operations)
+            .await;
+        let vote = match result {
+            Ok(vote) => vote,
+            Err(failure) => Vote::No(no_vote_reason(&failure).ok_or(failure)?),
+        };
+
+        session.prune().await?;
+        Ok(vote)
     }
 }
 
@@ -247,7 +258,7 @@ async fn running_transactions(client: &Client) -> Result<BTreeSet<String>, tokio
 impl Session {
     async fn open(
         postgres: &Postgres,
-        epoch: &OnceCell<i64>,
+        epoch: &Mutex<Option<i64>>,
         participant: &str,
     ) -> Result<Self, Failure> {
         let mut phase_one =
@@ -261,10 +272,17 @@ impl Session {
             .create_table("greenroom_transactions", SCHEMA_SQL)
             .await?;
 
-        let epoch = epoch.get_or_try_init(|| phase_two.new_epoch(0)).await?;
-        let sequence = claim_participant(&phase_two, participant, *epoch)
-            .await?
-            .ok_or_else(|| DatabaseError::Fenced(participant.to_owned()))?;
+        let known_epoch = *epoch.lock();
+        let own_epoch = match known_epoch {
+            Some(epoch) => epoch,
+            None => phase_two.new_epoch(0).await?,
+        };
+        *epoch.lock() = Some(own_epoch);
+
+        let Some(sequence) = claim_participant(&phase_two, participant, own_epoch).await? else {
+            *epoch.lock() = None;
+            return Err(DatabaseError::Fenced(participant.to_owned()).into());
+        };
 
         phase_one.on_begin(MARK_RUNNING);
         phase_two.on_begin(MARK_RUNNING);
@@ -279,7 +297,7 @@ impl Session {
         })
     }
 
-    async fn recover(&self) -> Result<ParticipantLog, PostgresError> {
+    async fn recover(&self) -> Result<RawLog, PostgresError> {
         let connection = self.phase_two.get().await?;
         wait_for_running(&connection, &self.participant).await?;
         drop(connection);
@@ -301,7 +319,7 @@ impl Session {
             .query_typed(SELECT_OUTCOMES, &[(&self.participant, Type::TEXT)])
             .await?;
 
-        let mut log = ParticipantLog::default();
+        let mut log = RawLog::default();
         for row in outcomes {
             apply_outcome_row(&row, &mut log)?;
         }
@@ -322,8 +340,7 @@ impl Session {
         Ok(log)
     }
 
-    /// Inserts the outcome of transaction `id` into `greenroom_transactions`, and returns whether
-    /// it did.
+    /// Inserts the outcome of transaction `id` into `greenroom_transactions`.
     ///
     /// Fails if a later session has taken over the participant, or if the SQL transaction has
     /// ended or been aborted. `PREPARE TRANSACTION` alone would not report an aborted transaction.
@@ -332,16 +349,13 @@ impl Session {
         client: &Client,
         id: &TransactionId,
         low_watermark: u64,
-        branch_outcome: BranchOutcome,
-        recording: Recording,
-    ) -> Result<bool, Failure> {
-        let outcome = match branch_outcome {
-            BranchOutcome::Decided(Decision::Commit) => "committed",
-            BranchOutcome::Decided(Decision::Abort) => "aborted",
-            BranchOutcome::ReadOnly => "read",
+        decision: Decision,
+    ) -> ActorResult {
+        let outcome = match decision {
+            Decision::Commit => "committed",
+            Decision::Abort => "aborted",
         };
 
-        let is_forced = recording == Recording::Always;
         let row = client
             .query_typed_one(
                 RECORD_OUTCOME,
@@ -352,7 +366,6 @@ impl Session {
                     (&id.number.cast_signed(), Type::INT8),
                     (&low_watermark.cast_signed(), Type::INT8),
                     (&outcome, Type::TEXT),
-                    (&is_forced, Type::BOOL),
                     (&self.sequence, Type::INT8),
                 ],
             )
@@ -367,7 +380,7 @@ impl Session {
             return Err(DatabaseError::TransactionEnded.into());
         }
 
-        Ok(row.try_get(2)?)
+        Ok(())
     }
 
     /// Executes `operations` in `transaction` and returns the participant's vote. The transaction
@@ -375,18 +388,16 @@ impl Session {
     async fn execute_and_prepare(
         &self,
         transaction: PostgresTransaction,
-        record: &ParticipantRecord,
+        record: &RawRecord,
         operations: &[impl SqlOperation],
     ) -> Result<Vote, Failure> {
         let id = record.id();
-        let branch_outcome = BranchOutcome::Decided(Decision::Commit);
-
         let (low_watermark, gid) = match record {
-            ParticipantRecord::Prepared(_, info) => (
+            RawRecord::Prepared(_, info) => (
                 info.low_watermark,
                 Some(encode_gid(&self.participant, id, info)),
             ),
-            ParticipantRecord::Finished(..) => (0, None),
+            RawRecord::Finished(..) => (0, None),
         };
 
         let execute = async {
@@ -398,29 +409,22 @@ impl Session {
             }
 
             // The outcome becomes visible together with the changes.
-            self.record_outcome(
-                &transaction,
-                id,
-                low_watermark,
-                branch_outcome,
-                Recording::IfWritten,
-            )
-            .await
+            self.record_outcome(&transaction, id, low_watermark, Decision::Commit)
+                .await
         };
-        let has_written = execute.await;
 
-        match (has_written, gid) {
-            (Ok(true), Some(gid)) => {
+        match (execute.await, gid) {
+            (Ok(()), Some(gid)) => {
                 end(transaction, &format!("PREPARE TRANSACTION '{gid}'")).await?;
                 self.prepared.lock().insert(id.clone(), gid);
             }
-            (Ok(true), None) => end(transaction, "COMMIT").await?,
+            (Ok(()), None) => end(transaction, "COMMIT").await?,
             // Dropping the transaction closes its connection, so the next one can find a new
             // primary.
             (Err(failure), _) if is_read_only(&failure) => return Err(failure),
-            (result, _) => {
+            (Err(failure), _) => {
                 end(transaction, "ROLLBACK").await?;
-                return result.map(|_| Vote::ReadOnly);
+                return Err(failure);
             }
         }
 
@@ -429,14 +433,9 @@ impl Session {
 
     /// Commits or rolls back a prepared transaction. Any error leads to a recovery, which finds out
     /// whether the transaction is still prepared.
-    async fn finish(
-        &self,
-        id: &TransactionId,
-        branch_outcome: BranchOutcome,
-        is_forced: bool,
-    ) -> ActorResult {
+    async fn finish(&self, id: &TransactionId, decision: Decision) -> ActorResult {
         let prepared = self.prepared.lock().get(id).cloned();
-        let is_committed = branch_outcome == BranchOutcome::Decided(Decision::Commit);
+        let is_committed = decision == Decision::Commit;
         if let Some(gid) = &prepared {
             // Needs no fence: every owner applies the same decision.
             let verb = if is_committed { "COMMIT" } else { "ROLLBACK" };
@@ -449,10 +448,9 @@ impl Session {
 
         // A committed transaction contains its own record.
         let has_record = is_committed && prepared.is_some();
-        if is_forced && !has_record {
+        if !has_record {
             let transaction = self.phase_two.begin().await?;
-            self.record_outcome(&transaction, id, 0, branch_outcome, Recording::Always)
-                .await?;
+            self.record_outcome(&transaction, id, 0, decision).await?;
             transaction.finish("COMMIT").await?;
         }
 
@@ -504,43 +502,37 @@ fn is_read_only(failure: &Failure) -> bool {
 impl<W: SqlOperation> ResourceManager for PostgresResource<W> {
     type Operation = W;
 
+    fn is_shared(&self) -> bool {
+        true
+    }
+
     async fn recover(&self, name: &str) -> Result<ParticipantLog, Failure> {
         *self.session.lock() = None;
         let session = Session::open(&self.postgres, &self.epoch, name).await?;
         let log = session.recover().await?;
 
         *self.session.lock() = Some(Arc::new(session));
-        Ok(log)
+        Ok(ParticipantLog(log))
     }
 
     async fn prepare(
-        self: Arc<Self>,
+        &self,
         record: ParticipantRecord,
         operations: Vec<W>,
     ) -> Result<Vote, Failure> {
-        let session = self.session()?;
-        let transaction = session.phase_one.begin().await?;
-        let result = session
-            .execute_and_prepare(transaction, &record, &operations)
-            .await;
-        let vote = match result {
-            Ok(vote) => vote,
-            Err(failure) => Vote::No(no_vote_reason(&failure).ok_or(failure)?),
-        };
-
-        session.prune().await?;
-        Ok(vote)
+        self.execute(&record.0, &operations).await
     }
 
-    async fn finish(
-        self: Arc<Self>,
+    async fn finish(&self, record: ParticipantRecord, decision: Decision) -> ActorResult {
+        self.session()?.finish(record.id(), decision).await
+    }
+
+    async fn commit_one_phase(
+        &self,
         record: ParticipantRecord,
-        is_forced: bool,
-    ) -> Result<(), Failure> {
-        let ParticipantRecord::Finished(id, branch_outcome) = record else {
-            return Ok(());
-        };
-        self.session()?.finish(&id, branch_outcome, is_forced).await
+        operations: Vec<W>,
+    ) -> Result<Vote, Failure> {
+        self.execute(&record.0, &operations).await
     }
 
     async fn locks(&self, id: &TransactionId) -> Vec<String> {
@@ -578,21 +570,19 @@ const SCHEMA_SQL: &str = "
         PRIMARY KEY (participant, coordinator, epoch, number)
     )";
 
-/// The SQL statement that records a transaction's outcome, if the transaction has changed something
-/// or `$7` is set. It returns whether this is still the transaction that ran [`MARK_RUNNING`],
-/// whether session `$8` still owns the participant, and whether a row was written.
+/// The SQL statement that records a transaction's outcome. It returns whether this is still the
+/// transaction that ran [`MARK_RUNNING`], and whether session `$7` still owns the participant.
 const RECORD_OUTCOME: &str = "
     WITH state AS (
         SELECT (current_setting('greenroom.in_transaction', true) = 'on') IS TRUE AS is_open,
         EXISTS (
-            SELECT FROM greenroom_owners WHERE name = 'participant ' || $1 AND sequence = $8
+            SELECT FROM greenroom_owners WHERE name = 'participant ' || $1 AND sequence = $7
         ) AS is_owner
     ), written AS (
         INSERT INTO greenroom_transactions SELECT $1, $2, $3, $4, $5, $6 FROM state
-        WHERE is_open AND is_owner AND ($7 OR txid_current_if_assigned() IS NOT NULL)
-        RETURNING 1
+        WHERE is_open AND is_owner
     )
-    SELECT is_open, is_owner, EXISTS (SELECT FROM written) FROM state";
+    SELECT is_open, is_owner FROM state";
 
 const SELECT_OUTCOMES: &str = "
     SELECT coordinator, epoch, number, low_watermark, outcome FROM greenroom_transactions
@@ -693,7 +683,7 @@ fn no_vote_reason(failure: &Failure) -> Option<NoVoteReason> {
 
 /// Replays one stored transaction outcome, a row of [`SELECT_OUTCOMES`], into the participant's
 /// recovered `log`.
-fn apply_outcome_row(row: &Row, log: &mut ParticipantLog) -> Result<(), tokio_postgres::Error> {
+fn apply_outcome_row(row: &Row, log: &mut RawLog) -> Result<(), tokio_postgres::Error> {
     let number = |column| row.try_get::<_, i64>(column).map(i64::cast_unsigned);
     let id = TransactionId {
         coordinator: row.try_get::<_, &str>(0)?.into(),
@@ -704,7 +694,7 @@ fn apply_outcome_row(row: &Row, log: &mut ParticipantLog) -> Result<(), tokio_po
     let info = PrepareInfo {
         // The outcomes of earlier transactions may have been pruned.
         low_watermark: number(3)?.max(id.number.saturating_sub(MIN_RETAINED_OUTCOMES)),
-        conflict_retries: 0,
+        reserved: 0,
         presumption: Presumption::Abort,
         other_participants: [].into(),
     };
@@ -715,8 +705,8 @@ fn apply_outcome_row(row: &Row, log: &mut ParticipantLog) -> Result<(), tokio_po
         _ => BranchOutcome::ReadOnly,
     };
 
-    log.apply(&ParticipantRecord::Prepared(id.clone(), info));
-    log.apply(&ParticipantRecord::Finished(id, outcome));
+    log.apply(&RawRecord::Prepared(id.clone(), info));
+    log.apply(&RawRecord::Finished(id, outcome));
 
     Ok(())
 }
@@ -750,7 +740,7 @@ fn encode_gid(participant: &str, id: &TransactionId, info: &PrepareInfo<Endpoint
 }
 
 /// Parses a GID that [`encode_gid`] built. Returns `None` if it does not belong to `participant`.
-fn decode_gid(participant: &str, gid: &str) -> Option<ParticipantRecord> {
+fn decode_gid(participant: &str, gid: &str) -> Option<RawRecord> {
     let mut parts = gid.strip_prefix(&gid_prefix(participant))?.split('/');
     let id = TransactionId {
         coordinator: parts.next()?.into(),
@@ -773,12 +763,12 @@ fn decode_gid(participant: &str, gid: &str) -> Option<ParticipantRecord> {
         .collect();
     let info = PrepareInfo {
         low_watermark,
-        conflict_retries: 0,
+        reserved: 0,
         presumption,
         other_participants: others,
     };
 
-    Some(ParticipantRecord::Prepared(id, info))
+    Some(RawRecord::Prepared(id, info))
 }
 
 #[cfg(test)]
@@ -796,7 +786,7 @@ mod tests {
 
         let info = PrepareInfo {
             low_watermark: u64::MAX,
-            conflict_retries: 0,
+            reserved: 0,
             presumption: Presumption::Commit,
             other_participants: [name("x"), name("y")].into(),
         };
@@ -805,7 +795,7 @@ mod tests {
         assert!(gid.len() <= MAX_GID_LEN, "{gid}");
 
         let others = [name("x")].into();
-        let record = ParticipantRecord::Prepared(
+        let record = RawRecord::Prepared(
             id,
             PrepareInfo {
                 other_participants: others,

@@ -1,24 +1,23 @@
 //! [`TransactionalTable`]: a resource manager for a key-value table in a journal.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom::codec::{self, CodecError, Stored};
 use greenroom::{ActorResult, Failure};
-use greenroom_protocols_core::two_phase::{BranchOutcome, Decision};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, timeout_at};
 
-use super::resource_manager::ResourceManager;
-use super::table_transaction::{LockOwner, RowMap, TableTransaction};
-use super::{NoVoteReason, ParticipantLog, ParticipantRecord, TransactionId, Vote};
+use super::resource_manager::{RawLog, RawRecord, ResourceManager};
+use super::table_transaction::{RowMap, TableTransaction};
+use super::{Decision, NoVoteReason, ParticipantLog, ParticipantRecord, TransactionId, Vote};
 use crate::journal::{CheckpointedLog, Journal, JournalExt, WriteBatch};
 
 /// The journal keyspace that stores the committed rows.
@@ -62,9 +61,8 @@ pub trait TableOperation: Serialize + DeserializeOwned + Send + Sync + 'static {
 
 /// A transactional key-value table that is held in memory and persisted in a journal.
 ///
-/// A transaction that writes to the table locks every row that it reads or writes until it commits
-/// or aborts. A transaction that only reads from the table holds no locks. To keep a row from
-/// changing until such a transaction finishes, write the row back unchanged.
+/// A transaction locks every key that it reads or writes, with or without a row, until it commits
+/// or aborts. So transactions are serializable.
 pub struct TransactionalTable<W: TableOperation> {
     journal: Journal,
     /// The journal that the table has claimed for exclusive use, and the owner name under which it
@@ -78,9 +76,10 @@ pub struct TransactionalTable<W: TableOperation> {
 struct State<R> {
     /// The table's committed rows, each with the index of the journal record that stores it.
     rows: RowMap<(u64, R)>,
-    locks: RowMap<LockOwner>,
+    /// The keys that the prepared transactions have locked.
+    locks: BTreeSet<String>,
     prepared: BTreeMap<TransactionId, (u64, WriteSet)>,
-    log: CheckpointedLog<ParticipantLog, ParticipantRecord>,
+    log: CheckpointedLog<RawLog, RawRecord>,
     /// The next unused journal index for storing a row or the changes of a prepared transaction.
     next_index: u64,
 }
@@ -88,7 +87,8 @@ struct State<R> {
 /// The changes that a transaction applies on commit, and the keys that it locks until then.
 #[derive(Serialize, Deserialize)]
 struct WriteSet {
-    conflict_retries: u32,
+    /// Zero. It is part of the stored format, in which it used to be a priority.
+    reserved: u32,
     /// The encoded new value of each row that the transaction changes; `None` if it removes the
     /// row.
     changes: RowMap<Option<Bytes>>,
@@ -128,9 +128,9 @@ impl<R: Serialize + DeserializeOwned + Clone> State<R> {
     async fn open<W: TableOperation<Row = R>>(journal: &Journal) -> Result<Self, Failure> {
         let mut state = Self {
             rows: BTreeMap::new(),
-            locks: BTreeMap::new(),
+            locks: BTreeSet::new(),
             prepared: BTreeMap::new(),
-            log: CheckpointedLog::open(journal, LOG_KEYSPACE, ParticipantLog::apply).await?,
+            log: CheckpointedLog::open(journal, LOG_KEYSPACE, RawLog::apply).await?,
             next_index: 0,
         };
 
@@ -151,7 +151,7 @@ impl<R: Serialize + DeserializeOwned + Clone> State<R> {
                 }
             }
 
-            state.lock(&id, &write_set);
+            state.lock(&write_set);
             state.prepared.insert(id, (index, write_set));
             state.next_index = state.next_index.max(index + 1);
         }
@@ -159,14 +159,8 @@ impl<R: Serialize + DeserializeOwned + Clone> State<R> {
         Ok(state)
     }
 
-    fn lock(&mut self, id: &TransactionId, write_set: &WriteSet) {
-        for key in &write_set.locked_keys {
-            let owner = LockOwner {
-                conflict_retries: write_set.conflict_retries,
-                id: id.clone(),
-            };
-            self.locks.insert(key.clone(), owner);
-        }
+    fn lock(&mut self, write_set: &WriteSet) {
+        self.locks.extend(write_set.locked_keys.iter().cloned());
     }
 
     fn allocate_index(&mut self) -> u64 {
@@ -174,12 +168,8 @@ impl<R: Serialize + DeserializeOwned + Clone> State<R> {
         self.next_index - 1
     }
 
-    fn execute<W: TableOperation<Row = R>>(
-        &self,
-        owner: &LockOwner,
-        operations: &[W],
-    ) -> ExecutionResult {
-        let mut rows = TableTransaction::new(&self.rows, &self.locks, owner);
+    fn execute<W: TableOperation<Row = R>>(&self, operations: &[W]) -> ExecutionResult {
+        let mut rows = TableTransaction::new(&self.rows, &self.locks);
         let result = operations.iter().try_for_each(|operation| {
             // Unwind safe: the operation can modify only `rows`, which is discarded on failure.
             let result = catch_unwind(AssertUnwindSafe(|| operation.execute(&mut rows)));
@@ -187,12 +177,8 @@ impl<R: Serialize + DeserializeOwned + Clone> State<R> {
         });
 
         // A locked row takes precedence over the result, because an operation can ignore the error.
-        if let Some(may_wait) = rows.blocked {
-            return if may_wait {
-                ExecutionResult::Blocked
-            } else {
-                ExecutionResult::Vote(Vote::No(NoVoteReason::LockConflict))
-            };
+        if rows.is_blocked {
+            return ExecutionResult::Blocked;
         }
 
         let declined = |reason| ExecutionResult::Vote(Vote::No(NoVoteReason::Declined(reason)));
@@ -200,13 +186,9 @@ impl<R: Serialize + DeserializeOwned + Clone> State<R> {
             return declined(failure.to_string());
         }
 
-        if rows.changes.is_empty() {
-            return ExecutionResult::Vote(Vote::ReadOnly);
-        }
-
         match encode_rows::<W>(rows.changes) {
             Ok(changes) => ExecutionResult::Executed(WriteSet {
-                conflict_retries: owner.conflict_retries,
+                reserved: 0,
                 changes,
                 locked_keys: rows.accessed_keys.into_iter().collect(),
             }),
@@ -263,6 +245,56 @@ impl<W: TableOperation> TransactionalTable<W> {
             .map(|(key, (_, row))| (key.clone(), row.clone()))
             .collect()
     }
+
+    /// Executes `operations`, and prepares them or, if `record` is `Finished`, commits them.
+    ///
+    /// It takes all its locks in one step, so it holds none of this table's while it waits.
+    async fn execute(&self, record: &RawRecord, operations: &[W]) -> Result<Vote, Failure> {
+        let deadline = Instant::now() + LOCK_TIMEOUT;
+        let (mut guard, write_set) = loop {
+            let mut released = pin!(self.released.notified());
+            // Register before checking the locks, so that no release is missed in between.
+            released.as_mut().enable();
+
+            let guard = self.state.lock().await;
+            let state = guard.as_ref().ok_or_else(not_open)?;
+            match state.execute(operations) {
+                ExecutionResult::Executed(write_set) => break (guard, write_set),
+                ExecutionResult::Vote(vote) => return Ok(vote),
+                ExecutionResult::Blocked => drop(guard),
+            }
+
+            if timeout_at(deadline, released).await.is_err() {
+                return Ok(Vote::No(NoVoteReason::LockConflict));
+            }
+        };
+
+        let state = guard.as_mut().ok_or_else(not_open)?;
+        let mut batch = WriteBatch::default();
+        state.log.append(record, &mut batch);
+
+        if matches!(record, RawRecord::Finished(..)) {
+            state.apply::<W>(write_set.changes, &mut batch)?;
+        } else {
+            let index = state.allocate_index();
+            batch.put(
+                PREPARED_KEYSPACE,
+                index,
+                encode_record(&(record.id(), &write_set))?,
+            );
+            state.lock(&write_set);
+            state
+                .prepared
+                .insert(record.id().clone(), (index, write_set));
+        }
+
+        // Submit while holding the lock, so that writes reach the journal in execution order.
+        let pending_write = self.journal.submit(batch).await?;
+        drop(guard);
+
+        pending_write.await?;
+        Ok(Vote::Yes)
+    }
 }
 
 /// Returns the error for a request that is made before `recover`.
@@ -290,85 +322,30 @@ impl<W: TableOperation> ResourceManager for TransactionalTable<W> {
 
         let mut guard = self.state.lock().await;
         let state = guard.insert(State::open::<W>(&self.journal).await?);
-        Ok(state.log.state().clone())
+        Ok(ParticipantLog(state.log.state().clone()))
     }
 
     async fn prepare(
-        self: Arc<Self>,
+        &self,
         record: ParticipantRecord,
         operations: Vec<W>,
     ) -> Result<Vote, Failure> {
-        let deadline = Instant::now() + LOCK_TIMEOUT;
-        let id = record.id().clone();
-
-        let conflict_retries = match &record {
-            ParticipantRecord::Prepared(_, info) => info.conflict_retries,
-            // A one-phase transaction holds no locks, so it can always wait without deadlock.
-            ParticipantRecord::Finished(..) => u32::MAX,
-        };
-        let owner = LockOwner {
-            conflict_retries,
-            id,
-        };
-
-        let (mut guard, write_set) = loop {
-            let mut released = pin!(self.released.notified());
-            // Register before checking the locks, so that no release is missed in between.
-            released.as_mut().enable();
-
-            let guard = self.state.lock().await;
-            let state = guard.as_ref().ok_or_else(not_open)?;
-            match state.execute(&owner, &operations) {
-                ExecutionResult::Executed(write_set) => break (guard, write_set),
-                ExecutionResult::Vote(Vote::ReadOnly) => {
-                    drop(guard);
-                    // The rows that were read may not be durable yet, so wait for pending writes.
-                    self.journal.write(WriteBatch::default()).await?;
-                    return Ok(Vote::ReadOnly);
-                }
-                ExecutionResult::Vote(vote) => return Ok(vote),
-                ExecutionResult::Blocked => drop(guard),
-            }
-
-            if timeout_at(deadline, released).await.is_err() {
-                return Ok(Vote::No(NoVoteReason::LockConflict));
-            }
-        };
-
-        let state = guard.as_mut().ok_or_else(not_open)?;
-        let mut batch = WriteBatch::default();
-        state.log.append(&record, &mut batch);
-
-        if matches!(record, ParticipantRecord::Finished(..)) {
-            state.apply::<W>(write_set.changes, &mut batch)?;
-        } else {
-            let index = state.allocate_index();
-            batch.put(
-                PREPARED_KEYSPACE,
-                index,
-                encode_record(&(&owner.id, &write_set))?,
-            );
-            state.lock(&owner.id, &write_set);
-            state.prepared.insert(owner.id, (index, write_set));
-        }
-
-        // Submit while holding the lock, so that writes reach the journal in execution order.
-        let pending_write = self.journal.submit(batch).await?;
-        drop(guard);
-
-        pending_write.await?;
-        Ok(Vote::Yes)
+        self.execute(&record.0, &operations).await
     }
 
-    async fn finish(
-        self: Arc<Self>,
+    async fn commit_one_phase(
+        &self,
         record: ParticipantRecord,
-        _is_forced: bool,
-    ) -> Result<(), Failure> {
+        operations: Vec<W>,
+    ) -> Result<Vote, Failure> {
+        self.execute(&record.0, &operations).await
+    }
+
+    async fn finish(&self, record: ParticipantRecord, decision: Decision) -> ActorResult {
         let mut guard = self.state.lock().await;
         let state = guard.as_mut().ok_or_else(not_open)?;
         let mut batch = WriteBatch::default();
-        state.log.append(&record, &mut batch);
+        state.log.append(&record.0, &mut batch);
 
         if let Some((index, write_set)) = state.prepared.remove(record.id()) {
             batch.delete_range(PREPARED_KEYSPACE, index..=index);
@@ -376,11 +353,7 @@ impl<W: TableOperation> ResourceManager for TransactionalTable<W> {
                 state.locks.remove(key);
             }
 
-            let is_committed = matches!(
-                record,
-                ParticipantRecord::Finished(_, BranchOutcome::Decided(Decision::Commit))
-            );
-            if is_committed {
+            if decision == Decision::Commit {
                 state.apply::<W>(write_set.changes, &mut batch)?;
             }
         }

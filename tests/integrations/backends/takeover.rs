@@ -4,9 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use greenroom::cluster::ClusterBuilder;
 use greenroom::postgres::Postgres;
 use greenroom::saga::AdmissionConfig;
-use greenroom::two_phase::{ParticipantKey, PostgresResource, SqlOperation, TwoPhaseConfig};
+use greenroom::two_phase::{
+    Coordinator, ParticipantKey, PostgresResource, SqlOperation, TransactionError, TwoPhaseConfig,
+};
 use greenroom::{ActorResult, System};
 use greenroom_support::postgres::Server;
 use greenroom_support::wait::eventually;
@@ -16,7 +19,7 @@ use tokio::time::sleep;
 use tokio_postgres::{Client, NoTls};
 
 use crate::orders::{Services, check_shipments, start_all};
-use crate::shop::{Deployment, VOTERS, start};
+use crate::shop::{Deployment, VOTERS, start, stop};
 
 fn server() -> Server {
     let options = "-c fsync=off -c max_prepared_transactions=10";
@@ -148,58 +151,129 @@ impl SqlOperation for Insert {
     }
 }
 
+const NORTH: ParticipantKey<Insert> = ParticipantKey::from_static("north");
+const SOUTH: ParticipantKey<Insert> = ParticipantKey::from_static("south");
+
+/// Nodes around the only voter `n1`, whose participants share one database.
+struct Replicas {
+    server: Server,
+    client: Client,
+    deployment: Deployment,
+}
+
+impl Replicas {
+    async fn new() -> Self {
+        let server = server();
+        let client = connect(&server).await;
+        let schema = client.batch_execute("CREATE TABLE entries (); CREATE TABLE gate ()");
+        schema.await.expect("the tables are created");
+
+        Self {
+            server,
+            client,
+            deployment: Deployment::default(),
+        }
+    }
+
+    fn builder(&mut self, name: &str) -> ClusterBuilder {
+        let config = TwoPhaseConfig::default().prepare_timeout(Duration::from_secs(60));
+        let builder = self.deployment.builder(name).voters([("n1", "n1:7000")]);
+        builder.two_phase(config)
+    }
+
+    fn resource(&self) -> Arc<PostgresResource<Insert>> {
+        let postgres = Postgres::new(&self.server.connection_string());
+        Arc::new(PostgresResource::new(&postgres.expect("a valid URL")))
+    }
+
+    async fn wait_for_count(&self, table: &str, expected: i64) {
+        let has_count = async || count(&self.client, table).await == expected;
+        eventually(&format!("{table} has {expected} rows"), has_count).await;
+    }
+
+    async fn open_gate(&self) {
+        let insert = self.client.batch_execute("INSERT INTO gate DEFAULT VALUES");
+        insert.await.expect("the row is inserted");
+    }
+}
+
+/// Commits a transaction that is prepared at north, and waits for the gate at south.
+async fn commit_behind_gate(coordinator: &Coordinator) -> Result<(), TransactionError> {
+    let transaction = coordinator.begin().enlist(&NORTH, &Insert(0));
+    transaction.enlist(&SOUTH, &Insert(1)).commit().await
+}
+
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
-async fn participant_finishes_its_transactions_on_another_node() {
-    let server = server();
-    let mut deployment = Deployment::default();
-    let client = connect(&server).await;
-    client
-        .batch_execute("CREATE TABLE entries (); CREATE TABLE gate ()")
-        .await
-        .unwrap();
-
-    let postgres = Postgres::new(&server.connection_string()).unwrap();
-    let resource = || Arc::new(PostgresResource::<Insert>::new(&postgres));
-    let [north, south] = ["north", "south"].map(ParticipantKey::from_static);
-    let config = TwoPhaseConfig::default().prepare_timeout(Duration::from_secs(60));
-    let mut builder = |name| deployment.builder(name).voters([("n1", "n1:7000")]);
-    let node = start(builder("n1").two_phase(config)).await;
-    node.participant(&north, resource()).await.unwrap();
+async fn standby_finishes_the_transactions_of_a_crashed_replica() {
+    let mut replicas = Replicas::new().await;
+    let node = start(replicas.builder("n1")).await;
+    node.participant(&SOUTH, replicas.resource()).await.unwrap();
 
     let process = Process::new();
-    let lost = (builder("n2"), south.clone(), resource());
-    let run_lost = async move {
-        let node = lost.0.start(&System::new("shop")).await.unwrap();
-        node.participant(&lost.1, lost.2).await.unwrap();
+    let builder = replicas.builder("n2");
+    let resource = replicas.resource();
+    let run_active = async move {
+        let node = builder.start(&System::new("shop")).await.unwrap();
+        node.participant(&NORTH, resource).await.unwrap();
     };
-    process.run(run_lost).await;
+    process.run(run_active).await;
+
+    let standby = node.participant(&NORTH, replicas.resource()).await.unwrap();
+    assert!(standby.is_standby().await.unwrap());
 
     let coordinator = node.coordinator().await.unwrap();
-    let commit = coordinator
-        .begin()
-        .enlist(&north, &Insert(1))
-        .enlist(&south, &Insert(0))
-        .commit();
-
-    let replace = async {
-        let is_prepared = async || count(&client, "pg_prepared_xacts").await == 1;
-        eventually("south has prepared", is_prepared).await;
+    let crash = async {
+        replicas.wait_for_count("pg_prepared_xacts", 1).await;
         drop(process);
-        client
-            .batch_execute("INSERT INTO gate DEFAULT VALUES")
+        replicas.open_gate().await;
+    };
+    let (committed, ()) = tokio::join!(commit_behind_gate(&coordinator), crash);
+    committed.unwrap();
+
+    replicas.wait_for_count("entries", 2).await;
+    assert_eq!(count(&replicas.client, "pg_prepared_xacts").await, 0);
+    assert!(!standby.is_standby().await.unwrap());
+    stop(&node).await;
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn identical_replicas_finish_their_transactions_in_a_rolling_restart() {
+    let mut replicas = Replicas::new().await;
+    let voter = start(replicas.builder("n1")).await;
+
+    let mut nodes = Vec::new();
+    for name in ["n2", "n3"] {
+        let node = start(replicas.builder(name)).await;
+        // It stops after the participants, which must wait for its transactions nevertheless.
+        let coordinator = node.coordinator().await.unwrap();
+        for key in [&NORTH, &SOUTH] {
+            node.participant(key, replicas.resource()).await.unwrap();
+        }
+        nodes.push((node, coordinator));
+    }
+
+    for (round, (node, coordinator)) in (1..).zip(&nodes) {
+        replicas
+            .client
+            .batch_execute("DELETE FROM gate")
             .await
             .unwrap();
+        let shut_down = async {
+            replicas.wait_for_count("pg_prepared_xacts", 1).await;
+            let open_gate = async {
+                sleep(Duration::from_millis(300)).await;
+                replicas.open_gate().await;
+            };
+            tokio::join!(stop(node), open_gate);
+        };
+        let (committed, ()) = tokio::join!(commit_behind_gate(coordinator), shut_down);
 
-        let other = start(builder("n3")).await;
-        other.participant(&south, resource()).await.unwrap();
-        other
-    };
+        assert_eq!(committed, Ok(()));
+        assert_eq!(count(&replicas.client, "pg_prepared_xacts").await, 0);
+        assert_eq!(count(&replicas.client, "entries").await, round * 2);
+    }
 
-    let (committed, other) = tokio::join!(commit, replace);
-    committed.unwrap();
-    eventually("both commit", async || count(&client, "entries").await == 2).await;
-    assert_eq!(count(&client, "pg_prepared_xacts").await, 0);
-
-    join_all([&other, &node].map(|node| node.system().shutdown())).await;
+    stop(&voter).await;
 }

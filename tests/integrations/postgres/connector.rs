@@ -7,8 +7,8 @@ use std::time::Duration;
 use greenroom::postgres::Postgres;
 use greenroom::remote::TestCa;
 use greenroom::two_phase::{
-    Coordinator, Decision, Participant, ParticipantKey, PostgresResource, SqlOperation,
-    TransactionError, TransactionId, TwoPhaseConfig,
+    Coordinator, Decision, Participant, ParticipantKey, PostgresResource, ResourceManager,
+    SqlOperation, TransactionError, TransactionId, TwoPhaseConfig,
 };
 use greenroom::unstable::durable::store::{
     EntityStore, Owner, PostgresEntityStore, ShardWrite, run_conformance_suite,
@@ -18,10 +18,11 @@ use greenroom::unstable::journal::{
 };
 use greenroom::unstable::postgres::Databases;
 use greenroom::unstable::replicated_log::external::{LogStore, Position, PostgresLogStore};
-use greenroom::unstable::two_phase::ResourceManager;
-use greenroom::unstable::two_phase::{CoordinatorExt, ParticipantKeyExt, ParticipantRecord};
+use greenroom::unstable::two_phase::{CoordinatorExt, ParticipantKeyExt};
 use greenroom::{ActorResult, Failure, System};
-use greenroom_protocols_core::two_phase::{BranchOutcome, PrepareInfo, Presumption};
+use greenroom_protocols_core::two_phase::{
+    BranchOutcome, ParticipantRecord, PrepareInfo, Presumption,
+};
 use greenroom_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
@@ -342,9 +343,7 @@ async fn commit_whose_wait_for_the_standby_is_cancelled_is_not_acknowledged() ->
 #[ignore = "requires PostgreSQL"]
 async fn participant_reports_nothing_whose_wait_for_the_standby_is_cancelled() -> ActorResult {
     let (server, admin) = start("-c client_min_messages=error").await?;
-    let north = Arc::new(PostgresResource::<Sql>::new(&Postgres::new(
-        &server.connection_string(),
-    )?));
+    let north = PostgresResource::<Sql>::new(&Postgres::new(&server.connection_string())?);
 
     let id = |number| TransactionId {
         coordinator: "bank".into(),
@@ -354,7 +353,7 @@ async fn participant_reports_nothing_whose_wait_for_the_standby_is_cancelled() -
 
     let info = PrepareInfo {
         low_watermark: 0,
-        conflict_retries: 0,
+        reserved: 0,
         presumption: Presumption::Abort,
         other_participants: [].into(),
     };
@@ -367,12 +366,17 @@ async fn participant_reports_nothing_whose_wait_for_the_standby_is_cancelled() -
         north.recover("north").await?;
         require_standby(&admin, "absent").await?;
 
-        let this = Arc::clone(&north);
         let work = async {
             match step {
-                0 => this.prepare(prepared.clone(), insert(1)).await.map(drop),
-                1 => this.finish(committed(1), false).await,
-                _ => this.prepare(committed(2), insert(2)).await.map(drop),
+                0 => north
+                    .prepare(prepared.clone().into(), insert(1))
+                    .await
+                    .map(drop),
+                1 => north.finish(committed(1).into(), Decision::Commit).await,
+                _ => north
+                    .commit_one_phase(committed(2).into(), insert(2))
+                    .await
+                    .map(drop),
             }
         };
         assert_unreplicated(while_cancelling(&admin, work).await);
@@ -779,7 +783,7 @@ async fn participant_errors_keep_the_server_error_as_their_source() -> ActorResu
         number: 0,
     };
     let record = ParticipantRecord::Finished(id, BranchOutcome::Decided(Decision::Abort));
-    let finished = Arc::clone(&resource).finish(record, true).await;
+    let finished = resource.finish(record.into(), Decision::Abort).await;
     assert_has_cause(finished.unwrap_err());
 
     let system = System::new("shop");

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use greenroom::postgres::Postgres;
 use greenroom::two_phase::{
     Coordinator, ParticipantKey, PostgresResource, SqlOperation, TransactionError, TwoPhaseConfig,
+    run_conformance_suite,
 };
 use greenroom::unstable::journal::{JournalStore, MemoryDisk, MemoryStorage};
-use greenroom::unstable::two_phase::run_conformance_suite;
 use greenroom::unstable::two_phase::{CoordinatorExt, ParticipantKeyExt};
 use greenroom::{ActorResult, Failure, System};
 use greenroom_support::postgres::Server;
@@ -16,7 +17,8 @@ use serde::{Deserialize, Serialize};
 use tokio::runtime::Runtime;
 use tokio_postgres::{Client, NoTls};
 
-/// An operation that adds cents to an account, and fails if the balance would become negative.
+/// An operation that adds cents to an account, and fails if the balance would become negative. An
+/// amount of zero only checks that the account is not empty.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Adjust(String, i64);
 
@@ -27,10 +29,11 @@ impl SqlOperation for Adjust {
             ON CONFLICT (name) DO UPDATE SET cents = accounts.cents + excluded.cents";
 
         if *cents == 0 {
-            client
-                .query("SELECT * FROM accounts WHERE name = $1", &[account])
-                .await?;
-            return Ok(());
+            let check_sql = "SELECT cents FROM accounts WHERE name = $1 FOR SHARE";
+            return match client.query_opt(check_sql, &[account]).await? {
+                Some(row) if row.get::<_, i64>(0) == 0 => Err(Failure::message("it is empty")),
+                _ => Ok(()),
+            };
         }
 
         let debit_sql =
@@ -46,6 +49,10 @@ impl SqlOperation for Adjust {
             }
         }
     }
+}
+
+fn adjust(account: &str, cents: i64) -> Adjust {
+    Adjust(account.to_owned(), cents)
 }
 
 async fn connect(address: String) -> Result<Client, tokio_postgres::Error> {
@@ -83,6 +90,24 @@ async fn create_resource(server: &Server, name: &str) -> PostgresResource<Adjust
     PostgresResource::new(&Postgres::new(&address).expect("the URL is valid"))
 }
 
+const NORTH: ParticipantKey<Adjust> = ParticipantKey::from_static("north");
+const SOUTH: ParticipantKey<Adjust> = ParticipantKey::from_static("south");
+
+/// Starts a coordinator, and a participant for each of two new databases.
+async fn start_bank(server: &Server) -> Coordinator {
+    let system = System::new("bank");
+    for key in [&NORTH, &SOUTH] {
+        let resource = Arc::new(create_resource(server, key.name()).await);
+        let participant = key.open(&system, resource, TwoPhaseConfig::default()).await;
+        participant.expect("the participant opens");
+    }
+
+    let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
+    let journal = store.expect("the store opens").journal(1);
+    let coordinator = Coordinator::open(&system, "bank", journal, TwoPhaseConfig::default()).await;
+    coordinator.expect("the coordinator opens")
+}
+
 #[test]
 #[ignore = "requires PostgreSQL"]
 fn transfers_conserve_money_across_process_crashes() {
@@ -106,7 +131,6 @@ fn transfers_conserve_money_across_process_crashes() {
         (coordinator.expect("the coordinator opens"), participants)
     };
 
-    let adjust = |account: &str, cents| Adjust(account.to_owned(), cents);
     crate::transfers::run_transfers_with_crashes(&keys, adjust, Duration::from_millis(500), &open);
 
     Runtime::new().expect("the runtime starts").block_on(async {
@@ -163,10 +187,9 @@ async fn balance(server: &Server, name: &str, account: &str) -> i64 {
 #[ignore = "requires PostgreSQL"]
 async fn postgres_resource_passes_conformance_suite() {
     let server = Server::start().expect("PostgreSQL is installed");
-    let add = |account: &str, cents| Adjust(account.to_owned(), cents);
     run_conformance_suite(
         async || create_resource(&server, "north").await,
-        add,
+        adjust,
         async |_, account| balance(&server, "north", account).await,
     )
     .await;
@@ -217,31 +240,18 @@ async fn recovery_ignores_transactions_of_other_participants() {
 #[ignore = "requires PostgreSQL"]
 async fn resource_recovers_after_its_connections_are_terminated() {
     let server = Server::start().expect("PostgreSQL is installed");
-    let system = System::new("bank");
-    let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
-    let store = store.expect("the store opens");
-    let coordinator =
-        Coordinator::open(&system, "bank", store.journal(1), TwoPhaseConfig::default()).await;
-    let coordinator = coordinator.expect("the coordinator opens");
-
-    let keys = ["north", "south"].map(ParticipantKey::<Adjust>::from_static);
-    for key in &keys {
-        let resource = Arc::new(create_resource(&server, key.name()).await);
-        key.open(&system, resource, TwoPhaseConfig::default())
-            .await
-            .expect("the participant opens");
-    }
-
-    let [north, south] = &keys;
-    let adjust = |name: &str, delta| Adjust(name.to_owned(), delta);
+    let coordinator = start_bank(&server).await;
     let pay = async |cents: i64| {
-        let transfer = coordinator.begin().enlist(north, &adjust("ann", -cents));
-        transfer.enlist(south, &adjust("bob", cents)).commit().await
+        let transfer = coordinator.begin().enlist(&NORTH, &adjust("ann", -cents));
+        transfer
+            .enlist(&SOUTH, &adjust("bob", cents))
+            .commit()
+            .await
     };
 
     coordinator
         .begin()
-        .enlist(north, &adjust("ann", 1_000))
+        .enlist(&NORTH, &adjust("ann", 1_000))
         .commit()
         .await
         .expect("the initial deposit commits");
@@ -272,4 +282,43 @@ async fn resource_recovers_after_its_connections_are_terminated() {
         balance(&server, "south", "bob").await,
     );
     assert_eq!(balances, (1_000 - paid, paid));
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn concurrent_transfers_between_two_rows_all_commit_in_both_directions_smoke() {
+    let server = Server::start_with_options("-c fsync=off -c max_prepared_transactions=40");
+    let server = server.expect("PostgreSQL is installed");
+    let bank = start_bank(&server).await;
+    let deposit = bank.begin().enlist(&NORTH, &adjust("ann", 100));
+    let deposit = deposit.enlist(&SOUTH, &adjust("ann", 100));
+    deposit.commit().await.expect("the deposit commits");
+
+    let transfers = (0..32).map(|number| {
+        let [from, to] = &[[NORTH, SOUTH], [SOUTH, NORTH]][number % 2];
+        let transfer = bank.begin().enlist(from, &adjust("ann", -1));
+        transfer.enlist(to, &adjust("ann", 1)).commit()
+    });
+    assert_eq!(join_all(transfers).await, vec![Ok(()); 32]);
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn only_one_commits_of_two_transactions_that_check_the_row_that_the_other_empties() {
+    let server = Server::start().expect("PostgreSQL is installed");
+    let bank = start_bank(&server).await;
+
+    for round in 0..10 {
+        let account = format!("account {round}");
+        let deposit = bank.begin().enlist(&NORTH, &adjust(&account, 1));
+        let deposit = deposit.enlist(&SOUTH, &adjust(&account, 1));
+        deposit.commit().await.expect("the deposit commits");
+
+        let withdrawals = [[&NORTH, &SOUTH], [&SOUTH, &NORTH]].map(|[checked, emptied]| {
+            let withdrawal = bank.begin().enlist(checked, &adjust(&account, 0));
+            withdrawal.enlist(emptied, &adjust(&account, -1)).commit()
+        });
+        let results = join_all(withdrawals).await;
+        assert_eq!(results.iter().flatten().count(), 1, "{results:?}");
+    }
 }

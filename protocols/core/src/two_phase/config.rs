@@ -15,7 +15,6 @@ pub struct TwoPhaseConfig {
     pub(crate) resend_interval: Duration,
     pub(crate) prepare_timeout: Duration,
     pub(crate) presumption: Presumption,
-    pub(crate) read_only_optimization: bool,
     pub(crate) max_in_flight: usize,
     pub(crate) max_coordinators: usize,
 }
@@ -26,7 +25,6 @@ impl Default for TwoPhaseConfig {
             resend_interval: Duration::from_millis(100),
             prepare_timeout: Duration::from_secs(5),
             presumption: Presumption::Abort,
-            read_only_optimization: false,
             max_in_flight: 5_000,
             max_coordinators: 100_000,
         }
@@ -42,8 +40,9 @@ impl TwoPhaseConfig {
         self
     }
 
-    /// Sets the time that the coordinator waits for votes before it aborts the transaction.
-    /// Default: 5 s, the same as the `ask` timeout.
+    /// Sets the time that the coordinator waits for all votes before it aborts the transaction. A
+    /// participant that is in doubt for that long also asks the other participants for the
+    /// decision. Default: 5 s, the same as the `ask` timeout.
     pub const fn prepare_timeout(mut self, timeout: Duration) -> Self {
         self.prepare_timeout = timeout;
         self
@@ -52,16 +51,6 @@ impl TwoPhaseConfig {
     /// Sets the protocol variant that the coordinator uses. Default: [`Presumption::Abort`].
     pub const fn presumption(mut self, presumption: Presumption) -> Self {
         self.presumption = presumption;
-        self
-    }
-
-    /// Sets whether a participant skips the log write for a [`ReadOnly`](super::Vote::ReadOnly)
-    /// vote under presumed abort. Default: `false`.
-    ///
-    /// Such a participant may forget that it voted, so it cannot tell in-doubt participants that it
-    /// has not. Once enabled for a participant, this option must stay enabled.
-    pub const fn read_only_optimization(mut self, enabled: bool) -> Self {
-        self.read_only_optimization = enabled;
         self
     }
 

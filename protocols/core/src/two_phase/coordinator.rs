@@ -18,9 +18,6 @@ pub enum CoordinatorInput<N: Ord, W> {
     Begin {
         /// The caller's request ID.
         id: u64,
-        /// The number of earlier attempts at this transaction that were refused with a lock
-        /// conflict. See [`PrepareInfo::conflict_retries`].
-        conflict_retries: u32,
         /// The operation for each participant.
         operations: BTreeMap<N, W>,
     },
@@ -28,6 +25,9 @@ pub enum CoordinatorInput<N: Ord, W> {
     Received(N, Message<N, W>),
     /// The record with this sequence number is durable.
     Persisted(u64),
+    /// Aborts the transactions that are collecting votes, because the coordinator is about to stop.
+    /// Those with a sole participant continue, because only that participant can decide them.
+    AbortUndecided,
 }
 
 /// An output of [`Coordinator`].
@@ -79,9 +79,8 @@ struct Transaction<N: Ord, W> {
     /// The ID of the `Begin` request that awaits the transaction's result. `None` once it is
     /// answered, and after recovery.
     client: Option<u64>,
-    conflict_retries: u32,
     participants: BTreeSet<N>,
-    /// The participants that have not voted, each with its operation.
+    /// The participants that have not voted, each with its operation. Only the first was asked.
     missing_votes: BTreeMap<N, W>,
     /// The participants to send the decision to: first those that voted yes and, after the
     /// decision, those still to be notified.
@@ -131,7 +130,6 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         for (id, (decision, to_notify)) in log.0 {
             let transaction = Transaction {
                 client: None,
-                conflict_retries: 0,
                 participants: to_notify.clone(),
                 missing_votes: BTreeMap::new(),
                 to_notify,
@@ -173,13 +171,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         }
     }
 
-    fn begin(
-        &mut self,
-        now: Duration,
-        client: u64,
-        conflict_retries: u32,
-        operations: BTreeMap<N, W>,
-    ) {
+    fn begin(&mut self, now: Duration, client: u64, operations: BTreeMap<N, W>) {
         if self.transactions.len() >= self.config.max_in_flight {
             self.outputs.push_back(CoordinatorOutput::Decided(
                 client,
@@ -202,7 +194,6 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
             self.config.presumption == Presumption::Commit && participants.len() > 1;
         let transaction = Transaction {
             client: Some(client),
-            conflict_retries,
             participants: participants.clone(),
             missing_votes: operations,
             to_notify: BTreeSet::new(),
@@ -222,8 +213,21 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
     fn start_voting(&mut self, now: Duration, id: &TransactionId<N>) {
         let deadline = now.saturating_add(self.config.prepare_timeout);
         self.set_phase(id, Phase::Voting(deadline));
-        self.send_pending(now, id);
-        self.maybe_commit(id);
+        self.continue_voting(now, id);
+    }
+
+    /// Asks the next participant for its vote, or commits if all have voted yes.
+    fn continue_voting(&mut self, now: Duration, id: &TransactionId<N>) {
+        let Some(transaction) = self.transactions.get_mut(id) else {
+            return;
+        };
+
+        if transaction.missing_votes.is_empty() {
+            self.commit(id);
+        } else {
+            transaction.attempts = 0;
+            self.send_pending(now, id);
+        }
     }
 
     fn set_phase(&mut self, id: &TransactionId<N>, phase: Phase) {
@@ -245,7 +249,6 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
     /// Sends or resends the current phase's message to the participants that have not responded,
     /// and handles the prepare timeout.
     fn send_pending(&mut self, now: Duration, id: &TransactionId<N>) {
-        let low_watermark = self.low_watermark();
         let Some(transaction) = self.transactions.get_mut(id) else {
             return;
         };
@@ -268,55 +271,49 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
 
         self.timers.set(id.clone(), wake_at);
 
-        let transaction = transaction.clone();
         match transaction.phase {
-            Phase::Voting(deadline) if deadline > now => {
-                for (to, operation) in transaction.missing_votes {
-                    let mut other_participants = transaction.participants.clone();
-                    other_participants.remove(&to);
-
-                    let info = PrepareInfo {
-                        low_watermark,
-                        conflict_retries: transaction.conflict_retries,
-                        presumption: self.config.presumption,
-                        other_participants,
-                    };
-                    self.send(&to, Message::Prepare(id.clone(), info, operation));
-                }
-            }
-            // The sole participant may already have decided. If it has not started, the inquiry
-            // makes it abort.
-            Phase::Voting(deadline) if transaction.participants.len() == 1 => {
-                if now >= deadline.saturating_add(self.config.prepare_timeout) {
-                    let result = match transaction.participants.into_iter().next() {
-                        Some(participant) => Err(CommitError::Unknown(participant)),
-                        None => Ok(()),
-                    };
-                    self.finish(id, result);
-                    return;
-                }
-
-                let inquiry = Message::Inquiry(id.clone(), Presumption::Abort);
-                for to in transaction.missing_votes.keys() {
-                    self.send(to, inquiry.clone());
-                }
-            }
-            Phase::Voting(_) => {
-                let missing_votes = transaction.missing_votes.into_keys().collect();
-                self.abort(now, id, CommitError::PrepareTimeout(missing_votes));
-            }
+            Phase::Voting(deadline) => self.request_vote(now, id, deadline),
             Phase::Notifying(decision) => {
+                let to_notify = transaction.to_notify.clone();
                 if transaction.attempts > 1 {
                     // The decision is final, so do not keep the client waiting for a slow ack.
                     self.reply_to_client(id, Ok(()));
                 }
 
-                let message = Message::Decision(id.clone(), decision);
-                for to in &transaction.to_notify {
-                    self.send(to, message.clone());
+                for to in &to_notify {
+                    self.send(to, Message::Decision(id.clone(), decision));
                 }
             }
             Phase::Initiating | Phase::Committing => {}
+        }
+    }
+
+    /// Asks the first participant that has not voted, unless the `deadline` for votes has passed.
+    fn request_vote(&mut self, now: Duration, id: &TransactionId<N>, deadline: Duration) {
+        let transaction = &self.transactions[id];
+        let next = transaction.missing_votes.first_key_value();
+        let (to, operation) = next.expect("voting ends with the last vote");
+        let to = to.clone();
+
+        let mut other_participants = transaction.participants.clone();
+        other_participants.remove(&to);
+
+        if now < deadline {
+            let info = PrepareInfo {
+                low_watermark: self.low_watermark(),
+                reserved: 0,
+                presumption: self.config.presumption,
+                other_participants,
+            };
+            self.send(&to, Message::Prepare(id.clone(), info, operation.clone()));
+        } else if !other_participants.is_empty() {
+            self.abort_unanswered(now, id, CommitError::PrepareTimeout(to));
+        } else if now < deadline.saturating_add(self.config.prepare_timeout) {
+            // The sole participant may already have decided. If it has not started, the inquiry
+            // makes it abort.
+            self.send(&to, Message::Inquiry(id.clone(), Presumption::Abort));
+        } else {
+            self.finish(id, Err(CommitError::Unknown(to)));
         }
     }
 
@@ -325,9 +322,8 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
             return;
         };
 
-        if !matches!(transaction.phase, Phase::Voting(_))
-            || !transaction.missing_votes.contains_key(from)
-        {
+        let is_asked = transaction.missing_votes.keys().next() == Some(from);
+        if !matches!(transaction.phase, Phase::Voting(_)) || !is_asked {
             return;
         }
 
@@ -335,8 +331,8 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         match vote {
             Vote::Yes => {
                 transaction.to_notify.insert(from.clone());
+                self.continue_voting(now, id);
             }
-            Vote::ReadOnly => {}
             Vote::No(reason) => {
                 // The participant logged nothing and may still prepare on a resent request, so it
                 // must be told to abort.
@@ -347,29 +343,20 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
                 }
 
                 self.abort(now, id, CommitError::Refused(from.clone(), reason));
-                return;
             }
         }
-
-        self.maybe_commit(id);
     }
 
-    /// Commits the transaction if all participants have voted and none voted no.
-    fn maybe_commit(&mut self, id: &TransactionId<N>) {
-        let Some(transaction) = self.transactions.get(id) else {
-            return;
-        };
-        if !transaction.missing_votes.is_empty() {
+    /// Commits a transaction whose participants have all voted yes.
+    fn commit(&mut self, id: &TransactionId<N>) {
+        let yes_voters = self.transactions[id].to_notify.clone();
+        if yes_voters.is_empty() {
+            // Nothing was enlisted.
+            self.finish(id, Ok(()));
             return;
         }
 
-        let yes_voters = transaction.to_notify.clone();
         let record = match self.config.presumption {
-            // All participants are read-only, so there is no second phase.
-            Presumption::Abort if yes_voters.is_empty() => {
-                self.finish(id, Ok(()));
-                return;
-            }
             Presumption::Abort => {
                 CoordinatorRecord::Decision(id.clone(), Decision::Commit, yes_voters)
             }
@@ -412,8 +399,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         let mut is_one_phase = false;
         if let Some(transaction) = self.transactions.get_mut(id) {
             is_one_phase = transaction.participants.len() == 1;
-            let missing_votes = std::mem::take(&mut transaction.missing_votes);
-            transaction.to_notify.extend(missing_votes.into_keys());
+            transaction.missing_votes.clear();
         }
 
         self.set_phase(id, Phase::Notifying(Decision::Abort));
@@ -424,6 +410,28 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
             Presumption::Abort => self.remove(id),
             Presumption::Commit if is_one_phase => self.remove(id),
             Presumption::Commit => self.maybe_end(id),
+        }
+    }
+
+    /// Aborts a transaction whose latest prepare request may still take effect.
+    fn abort_unanswered(&mut self, now: Duration, id: &TransactionId<N>, error: CommitError<N>) {
+        if let Some(transaction) = self.transactions.get_mut(id)
+            && let Some((asked, _)) = transaction.missing_votes.pop_first()
+        {
+            transaction.to_notify.insert(asked);
+        }
+
+        self.abort(now, id, error);
+    }
+
+    fn abort_undecided(&mut self, now: Duration) {
+        let undecided = self.transactions.iter().filter(|(_, transaction)| {
+            matches!(transaction.phase, Phase::Voting(_)) && transaction.participants.len() > 1
+        });
+        let undecided: Vec<_> = undecided.map(|(id, _)| id.clone()).collect();
+
+        for id in undecided {
+            self.abort_unanswered(now, &id, CommitError::Stopped);
         }
     }
 
@@ -514,11 +522,8 @@ impl<N: Ord + Clone, W: Clone> Machine for Coordinator<N, W> {
 
     fn handle(&mut self, now: Duration, input: CoordinatorInput<N, W>) {
         match input {
-            CoordinatorInput::Begin {
-                id,
-                conflict_retries,
-                operations,
-            } => self.begin(now, id, conflict_retries, operations),
+            CoordinatorInput::Begin { id, operations } => self.begin(now, id, operations),
+            CoordinatorInput::AbortUndecided => self.abort_undecided(now),
             CoordinatorInput::Received(from, message) => self.handle_message(now, &from, message),
             CoordinatorInput::Persisted(seq) => self.handle_persisted(now, seq),
         }

@@ -28,14 +28,8 @@ pub enum Message<N: Ord, W> {
 pub struct PrepareInfo<N: Ord> {
     /// The number below which all transactions of this coordinator epoch are decided.
     pub low_watermark: u64,
-    /// The number of earlier attempts that were refused with a [lock
-    /// conflict](super::NoVoteReason::LockConflict), which serves as the transaction's age.
-    ///
-    /// To prevent deadlock, a participant lets only the older of two transactions wait for the
-    /// other (wait-die; Rosenkrantz, Stearns and Lewis, *System level concurrency control for
-    /// distributed database systems*, 1978). Counting attempts needs no clock, and gives a refused
-    /// transaction priority on its next attempt.
-    pub conflict_retries: u32,
+    /// Zero. It is part of the stored format, in which it used to be a priority.
+    pub reserved: u32,
     /// The protocol variant that the coordinator uses.
     pub presumption: Presumption,
     /// The other participants. If there are none, the recipient decides alone (one-phase commit).

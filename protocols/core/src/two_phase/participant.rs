@@ -22,6 +22,9 @@ pub enum ParticipantInput<N: Ord, W> {
     Finished(TransactionId<N>),
     /// An operator's decision for a transaction that the protocol cannot resolve.
     HeuristicDecision(TransactionId<N>, Decision),
+    /// Makes the participant ignore new transactions, because it is about to stop. Their
+    /// coordinators keep asking, and so reach its successor.
+    Drain,
 }
 
 /// An output of [`Participant`].
@@ -59,6 +62,7 @@ pub struct Participant<N: Ord + Clone, W> {
     config: TwoPhaseConfig,
     log: ParticipantLog<N>,
     branches: BTreeMap<TransactionId<N>, BranchState<N>>,
+    is_draining: bool,
     timers: Timers<TransactionId<N>>,
     jitter: Option<SeededRng>,
     outputs: VecDeque<ParticipantOutput<N, W>>,
@@ -79,7 +83,11 @@ pub struct InDoubt<'a, N: Ord> {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum BranchState<N: Ord> {
     /// The operation is being prepared.
-    Preparing(PrepareInfo<N>),
+    Preparing {
+        info: PrepareInfo<N>,
+        /// Whether the coordinator has aborted the transaction in the meantime.
+        is_aborted: bool,
+    },
     /// The participant voted yes. Holds the time of the vote and the number of inquiries sent.
     InDoubt(PrepareInfo<N>, Duration, u32),
     /// The participant is persisting the outcome of its part of the transaction.
@@ -120,6 +128,7 @@ impl<N: Ord + Clone, W> Participant<N, W> {
         let mut participant = Self {
             config,
             branches: in_doubt.collect(),
+            is_draining: false,
             log,
             timers: Timers::new(),
             jitter: None,
@@ -195,10 +204,9 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             let message = match outcome {
                 BranchOutcome::Decided(decision) if is_one_phase => Message::Decision(id, decision),
                 BranchOutcome::Decided(Decision::Commit) => Message::Ack(id),
-                BranchOutcome::Decided(Decision::Abort) => {
+                BranchOutcome::Decided(Decision::Abort) | BranchOutcome::ReadOnly => {
                     Message::Vote(id, Vote::No(NoVoteReason::AlreadyFinished))
                 }
-                BranchOutcome::ReadOnly => Message::Vote(id, Vote::ReadOnly),
             };
 
             self.send(&coordinator, message);
@@ -214,6 +222,14 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             return;
         }
 
+        if !self.is_draining {
+            self.start_branch(id, info, operation);
+        }
+    }
+
+    /// Requests the preparation of a new transaction, unless the participant is overloaded.
+    fn start_branch(&mut self, id: TransactionId<N>, info: PrepareInfo<N>, operation: W) {
+        let is_one_phase = info.other_participants.is_empty();
         if self.branches.len() >= self.config.max_in_flight {
             if is_one_phase {
                 // Record the abort, so that a resent request does not commit once capacity is
@@ -222,7 +238,7 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             }
 
             let vote = Vote::No(NoVoteReason::Overloaded);
-            self.send(&coordinator, Message::Vote(id, vote));
+            self.send(&id.coordinator, Message::Vote(id.clone(), vote));
             return;
         }
 
@@ -236,15 +252,17 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             ParticipantRecord::Prepared(id.clone(), info.clone())
         };
 
-        self.branches.insert(id, BranchState::Preparing(info));
+        let is_aborted = false;
+        self.branches
+            .insert(id, BranchState::Preparing { info, is_aborted });
         self.outputs
             .push_back(ParticipantOutput::Prepare(record, operation));
     }
 
     /// Sends the vote for a finished prepare, after persisting the outcome if that is required.
     fn handle_prepared(&mut self, now: Duration, id: TransactionId<N>, vote: Vote) {
-        let info = match self.branches.remove(&id) {
-            Some(BranchState::Preparing(info)) => info,
+        let (info, is_aborted) = match self.branches.remove(&id) {
+            Some(BranchState::Preparing { info, is_aborted }) => (info, is_aborted),
             Some(branch) => {
                 self.branches.insert(id, branch);
                 return;
@@ -256,7 +274,7 @@ impl<N: Ord + Clone, W> Participant<N, W> {
         if info.other_participants.is_empty() {
             let (decision, message) = match vote {
                 Vote::No(_) => (Decision::Abort, Message::Vote(id.clone(), vote)),
-                Vote::Yes | Vote::ReadOnly => {
+                Vote::Yes => {
                     let decision = Decision::Commit;
                     (decision, Message::Decision(id.clone(), decision))
                 }
@@ -267,30 +285,26 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             return;
         }
 
-        let outcome = match vote {
-            Vote::Yes => {
+        let aborted = BranchOutcome::Decided(Decision::Abort);
+        match (vote, info.presumption) {
+            (Vote::Yes, _) => {
                 self.branches
                     .insert(id.clone(), BranchState::InDoubt(info, now, 0));
-                self.schedule_inquiry(now, &id, 0);
-                self.send(&coordinator, Message::Vote(id, Vote::Yes));
-                return;
+                if is_aborted {
+                    self.handle_decision(&coordinator, &id, Decision::Abort);
+                } else {
+                    self.schedule_inquiry(now, &id, 0);
+                    self.send(&coordinator, Message::Vote(id, Vote::Yes));
+                }
             }
-            Vote::No(_) => BranchOutcome::Decided(Decision::Abort),
-            Vote::ReadOnly => BranchOutcome::ReadOnly,
-        };
-
-        match info.presumption {
-            Presumption::Abort
-                if outcome != BranchOutcome::ReadOnly || self.config.read_only_optimization =>
-            {
-                self.record_outcome(&id, outcome);
+            (vote, Presumption::Abort) => {
+                self.record_outcome(&id, aborted);
                 self.send(&coordinator, Message::Vote(id, vote));
             }
-            // Persist the outcome before voting. A participant that forgot its vote could refuse a
-            // transaction that others have committed. Under presumed commit, it could also prepare
-            // again and be told that the transaction committed.
-            _ => {
-                let mut pending = PendingOutcome::new(outcome);
+            // Persist the outcome before voting. A participant that forgot its vote could prepare
+            // again, and be told that the transaction committed.
+            (vote, Presumption::Commit) => {
+                let mut pending = PendingOutcome::new(aborted);
                 pending.vote = Some(vote);
                 self.finish(&id, pending);
             }
@@ -368,8 +382,10 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             }
             Some(BranchState::InDoubt(..)) => self.finish(id, pending),
             Some(BranchState::Finishing(pending)) => pending.needs_ack |= is_from_coordinator,
-            // Ignore the decision until this participant has voted.
-            Some(BranchState::Preparing(_)) => {}
+            // Under presumed abort it is not sent again, and the coordinator may be stopping.
+            Some(BranchState::Preparing { is_aborted, .. }) => {
+                *is_aborted |= is_from_coordinator && decision == Decision::Abort;
+            }
             None if is_from_coordinator => {
                 let is_known = self.is_finished_or_stale(id);
                 match decision {
@@ -431,25 +447,21 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             return;
         }
 
-        // The read-only optimization loses no outcome that matters for a one-phase commit.
-        let is_one_phase = from == id.coordinator;
-        if is_one_phase || !self.config.read_only_optimization {
-            let mut pending = PendingOutcome::new(BranchOutcome::Decided(Decision::Abort));
-            pending.inquirers.insert(from);
-            self.finish(id, pending);
-        }
+        let mut pending = PendingOutcome::new(BranchOutcome::Decided(Decision::Abort));
+        pending.inquirers.insert(from);
+        self.finish(id, pending);
     }
 
-    /// Asks the coordinator for the decision and, from the second attempt on, the other
-    /// participants too.
+    /// Asks the coordinator for the decision and, once that is overdue, the other participants too.
     fn send_inquiries(&mut self, now: Duration, id: &TransactionId<N>) {
-        let Some(BranchState::InDoubt(info, _, attempts)) = self.branches.get_mut(id) else {
+        let Some(BranchState::InDoubt(info, since, attempts)) = self.branches.get_mut(id) else {
             return;
         };
 
         let presumption = info.presumption;
         let mut recipients = Vec::new();
-        if *attempts > 0 {
+        // Any earlier, a participant whose turn has not come yet would abort the transaction.
+        if now.saturating_sub(*since) >= self.config.prepare_timeout {
             recipients.extend(info.other_participants.iter().cloned());
         }
         recipients.push(id.coordinator.clone());
@@ -499,6 +511,7 @@ impl<N: Ord + Clone, W> Machine for Participant<N, W> {
             ParticipantInput::Received(from, message) => self.handle_message(from, message),
             ParticipantInput::Prepared(id, vote) => self.handle_prepared(now, id, vote),
             ParticipantInput::Finished(id) => self.handle_finished(&id),
+            ParticipantInput::Drain => self.is_draining = true,
             ParticipantInput::HeuristicDecision(id, decision) => {
                 self.handle_heuristic_decision(&id, decision)
             }

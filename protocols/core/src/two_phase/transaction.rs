@@ -1,6 +1,5 @@
 //! Transaction IDs, votes, decisions and errors.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -31,8 +30,6 @@ pub enum Vote {
     Yes,
     /// The participant will not commit.
     No(NoVoteReason),
-    /// The participant changed nothing, so the decision does not affect it.
-    ReadOnly,
 }
 
 /// The reason why a participant votes no.
@@ -42,9 +39,8 @@ pub enum NoVoteReason {
     /// The participant declined the operation for the given reason.
     #[error("{0}")]
     Declined(String),
-    /// A required lock is held by an older transaction or was held for too long, or the database
-    /// reported a deadlock or a serialization failure. Retry with a higher
-    /// [`conflict_retries`](super::PrepareInfo::conflict_retries).
+    /// Another transaction has held a required lock for too long, or the database reported a
+    /// deadlock or a serialization failure. A retry can succeed.
     #[error("lock conflict: another transaction holds a required lock")]
     LockConflict,
     /// The participant has reached its `max_in_flight` or `max_coordinators` limit.
@@ -63,8 +59,10 @@ pub enum CommitError<N: Ord> {
     Refused(N, NoVoteReason),
     /// The coordinator has reached its `max_in_flight` limit. No participant was contacted.
     Overloaded,
-    /// These participants did not vote within `prepare_timeout`.
-    PrepareTimeout(BTreeSet<N>),
+    /// This participant did not vote within `prepare_timeout`.
+    PrepareTimeout(N),
+    /// The coordinator has [aborted](super::CoordinatorInput::AbortUndecided) the transaction.
+    Stopped,
     /// The outcome is unknown: this sole participant decides alone and did not respond.
     Unknown(N),
 }
@@ -83,7 +81,8 @@ pub enum Decision {
 pub enum BranchOutcome {
     /// The branch was committed or aborted.
     Decided(Decision),
-    /// The branch changed nothing, so the participant does not learn the decision.
+    /// The branch changed nothing, and the participant has not learned the decision. It is no
+    /// longer recorded, but old logs have it.
     ReadOnly,
 }
 

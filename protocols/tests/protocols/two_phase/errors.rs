@@ -66,7 +66,7 @@ fn abort_error_names_the_participant_and_reason() {
             .await;
         assert_eq!(
             missing,
-            Err(TransactionError::PrepareTimeout(vec!["unknown".to_owned()]))
+            Err(TransactionError::PrepareTimeout("unknown".to_owned()))
         );
 
         // dotnet/orleans#7757: one failed transaction caused later ones to fail.

@@ -6,4 +6,5 @@ mod coordinator_failover;
 mod crashes;
 mod errors;
 mod fault_injection;
+mod serializability;
 mod transfers;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use greenroom::System;
+use greenroom::two_phase::ResourceManager;
 use greenroom::two_phase::{Coordinator, Participant, ParticipantKey};
-use greenroom::unstable::two_phase::ResourceManager;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 

@@ -35,6 +35,11 @@ const CASES: &[Case] = &[
         run: |tasks, duration| Box::pin(two_phase::in_postgres(tasks, duration)),
     },
     Case {
+        name: "two-phase, PostgreSQL, one row",
+        in_flight: &[1, 16],
+        run: |tasks, duration| Box::pin(two_phase::on_one_row(tasks, duration)),
+    },
+    Case {
         name: "plain PostgreSQL, not atomic",
         in_flight: &[1, 16, 64],
         run: |tasks, duration| Box::pin(two_phase::without_two_phase_commit(tasks, duration)),

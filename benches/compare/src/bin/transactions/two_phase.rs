@@ -1,5 +1,5 @@
-//! Benchmarks transactions that increment a row at each of two participants. Each task uses its own
-//! row, so transactions never conflict.
+//! Benchmarks transactions that increment a row at each of two participants. Except in
+//! [`on_one_row`], each task uses its own row, so transactions never conflict.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -133,6 +133,23 @@ async fn start_databases() -> Result<(Server, [String; 2]), BoxError> {
 }
 
 pub async fn in_postgres(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
+    with_databases(async |bank| measure(tasks, duration, 1, bank, commit).await).await
+}
+
+/// Measures transactions that all change the same two rows, and enlist them in either order.
+pub async fn on_one_row(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
+    let transfer = async |bank: Coordinator, task: usize, _| {
+        let mut keys = PARTICIPANTS.map(ParticipantKey::<Add>::from_static);
+        keys.rotate_left(task % 2);
+        let transfer = bank.begin().enlist(&keys[0], &Add(0));
+        Ok(transfer.enlist(&keys[1], &Add(0)).commit().await?)
+    };
+    with_databases(async |bank| measure(tasks, duration, 1, bank, transfer).await).await
+}
+
+async fn with_databases(
+    run: impl AsyncFnOnce(Coordinator) -> Result<Summary, BoxError>,
+) -> Result<Summary, BoxError> {
     let system = System::new("bench");
     let (_server, addresses) = start_databases().await?;
     for (name, address) in PARTICIPANTS.into_iter().zip(addresses) {
@@ -146,8 +163,7 @@ pub async fn in_postgres(tasks: usize, duration: Duration) -> Result<Summary, Bo
     let config = TwoPhaseConfig::default();
     let storage = FileStorage::open(dir.path().join("bank"))?;
     let store = JournalStore::open(&system, "journals", storage).await?;
-    let coordinator = Coordinator::open(&system, "bank", store.journal(1), config).await?;
-    measure(tasks, duration, 1, coordinator, commit).await
+    run(Coordinator::open(&system, "bank", store.journal(1), config).await?).await
 }
 
 /// Measures the same updates without atomicity: a crash between them updates only one database.

@@ -39,7 +39,6 @@ fn drain_outputs(id: u8, participant: &mut Participant<u8, Vote>, network: &mut 
 fn cost(presumption: Presumption, votes: &[Vote]) -> (Decision, usize, usize) {
     let config = TwoPhaseConfig {
         presumption,
-        read_only_optimization: true,
         ..TwoPhaseConfig::default()
     };
     let mut coordinator =
@@ -60,14 +59,7 @@ fn cost(presumption: Presumption, votes: &[Vote]) -> (Decision, usize, usize) {
     let mut forced = 0;
     let mut decided = None;
 
-    coordinator.handle(
-        ms(0),
-        CoordinatorInput::Begin {
-            id: 7,
-            conflict_retries: 0,
-            operations,
-        },
-    );
+    coordinator.handle(ms(0), CoordinatorInput::Begin { id: 7, operations });
 
     let mut network = Network::new();
     loop {
@@ -114,7 +106,7 @@ fn cost(presumption: Presumption, votes: &[Vote]) -> (Decision, usize, usize) {
 
 #[test]
 fn message_and_forced_write_counts_match_the_formulas() {
-    use Vote::{ReadOnly, Yes};
+    use Vote::Yes;
 
     let no = Vote::No(NoVoteReason::LockConflict);
     for count in 2..6 {
@@ -124,17 +116,7 @@ fn message_and_forced_write_counts_match_the_formulas() {
 
         let committed = (Decision::Commit, 3 * count, count + 2);
         assert_eq!(cost(Presumption::Commit, &all_yes), committed);
-
-        // Add one read-only participant.
-        let with_read_only = [&all_yes[..], &[ReadOnly]].concat();
-        let committed = (Decision::Commit, 4 * count + 2, 2 * count + 1);
-        assert_eq!(cost(Presumption::Abort, &with_read_only), committed);
     }
-
-    assert_eq!(
-        cost(Presumption::Abort, &[ReadOnly, ReadOnly, ReadOnly]),
-        (Decision::Commit, 6, 0)
-    );
 
     for presumption in [Presumption::Abort, Presumption::Commit] {
         // A sole participant decides alone and logs the outcome together with its changes.

@@ -224,15 +224,7 @@ impl Peer {
             ));
         }
 
-        self.emit(
-            &id,
-            if matches!(vote, Vote::No(_)) {
-                CommitEvent::VotedNo
-            } else {
-                CommitEvent::VotedYes
-            },
-        );
-
+        self.emit(&id, CommitEvent::VotedNo);
         if let Role::Participant(participant) = &mut self.role {
             participant.handle(now, ParticipantInput::Prepared(id, vote));
         }
@@ -278,14 +270,7 @@ impl Machine for Peer {
     fn handle(&mut self, now: Duration, input: PeerInput) {
         match (input, &mut self.role) {
             (PeerInput::Begin(id, operations), Role::Coordinator(coordinator)) => {
-                coordinator.handle(
-                    now,
-                    CoordinatorInput::Begin {
-                        id,
-                        conflict_retries: 0,
-                        operations,
-                    },
-                );
+                coordinator.handle(now, CoordinatorInput::Begin { id, operations });
             }
             (
                 PeerInput::Sim(Received::Message { from, message }),

@@ -15,7 +15,7 @@ fn id(epoch: u64, number: u64) -> TransactionId<&'static str> {
 fn prepare(epoch: u64, number: u64) -> Message<&'static str, &'static str> {
     let info = PrepareInfo {
         low_watermark: 0,
-        conflict_retries: 0,
+        reserved: 0,
         presumption: Presumption::Abort,
         other_participants: ["south"].into(),
     };
@@ -153,7 +153,6 @@ fn coordinator_refuses_transactions_beyond_max_in_flight() {
         let operations = [("north", "work"), ("south", "work")].into();
         let begin = CoordinatorInput::Begin {
             id: client,
-            conflict_retries: 0,
             operations,
         };
         bank.handle(ms(0), begin);
@@ -173,11 +172,7 @@ fn only_the_first_vote_of_each_participant_counts() {
         Coordinator::open(ms(0), "bank", 1, CoordinatorLog::default(), config);
 
     let operations = [("north", "work"), ("south", "work")].into();
-    let begin = CoordinatorInput::Begin {
-        id: 0,
-        conflict_retries: 0,
-        operations,
-    };
+    let begin = CoordinatorInput::Begin { id: 0, operations };
     bank.handle(ms(0), begin);
 
     let mut vote = |from, vote| {
@@ -213,11 +208,7 @@ fn overloaded_participant_is_sent_abort_under_presumed_commit() {
         Coordinator::open(ms(0), "bank", 1, CoordinatorLog::default(), config);
 
     let operations = [("north", "work"), ("south", "work")].into();
-    let begin = CoordinatorInput::Begin {
-        id: 0,
-        conflict_retries: 0,
-        operations,
-    };
+    let begin = CoordinatorInput::Begin { id: 0, operations };
     bank.handle(ms(0), begin);
     bank.handle(ms(0), CoordinatorInput::Persisted(1));
 
@@ -286,7 +277,6 @@ fn unanswered_transaction_ends_exactly_at_its_timeout() {
 
             let begin = CoordinatorInput::Begin {
                 id: 0,
-                conflict_retries: 0,
                 operations: participants.iter().map(|name| (*name, "work")).collect(),
             };
             bank.handle(ms(0), begin);
@@ -302,4 +292,71 @@ fn unanswered_transaction_ends_exactly_at_its_timeout() {
             assert_eq!(now, timeout * periods, "{participants:?}");
         }
     }
+}
+
+#[test]
+fn participants_are_asked_in_turn_and_only_those_that_were_asked_are_told_to_abort() {
+    let config = TwoPhaseConfig::default();
+    let mut bank = Coordinator::open(ms(0), "bank", 1, CoordinatorLog::default(), config);
+    let mut recipients = |input| {
+        bank.handle(ms(0), input);
+        let outputs = std::iter::from_fn(|| bank.poll_output());
+        let recipients = outputs.filter_map(|output| match output {
+            CoordinatorOutput::Send(to, _) => Some(to),
+            _ => None,
+        });
+        recipients.collect::<Vec<_>>()
+    };
+    let yes = |from| CoordinatorInput::Received(from, Message::Vote(id(1, 0), Vote::Yes));
+
+    let operations = ["west", "south", "north"].map(|name| (name, "work")).into();
+    let begin = CoordinatorInput::Begin { id: 0, operations };
+    assert_eq!(recipients(begin), ["north"]);
+    assert_eq!(recipients(yes("south")), [""; 0]);
+    assert_eq!(recipients(yes("north")), ["south"]);
+
+    let abort = CoordinatorInput::AbortUndecided;
+    assert_eq!(recipients(abort), ["north", "south"]);
+}
+
+#[test]
+fn other_participants_are_asked_only_once_the_decision_is_overdue() {
+    let config = TwoPhaseConfig::default();
+    let timeout = config.prepare_timeout;
+    let mut participant = new_participant(config);
+    deliver(&mut participant, prepare(1, 0));
+
+    let mut now = ms(0);
+    while !std::iter::from_fn(|| participant.poll_output())
+        .any(|output| matches!(output, ParticipantOutput::Send("south", _)))
+    {
+        now = participant.poll_timeout().expect("a timer is set");
+        participant.handle_timeout(now);
+    }
+
+    assert!((timeout..timeout * 2).contains(&now), "{now:?}");
+}
+
+#[test]
+fn abort_during_a_prepare_takes_effect_without_another_message() {
+    let mut participant = new_participant(TwoPhaseConfig::default());
+    participant.handle(ms(0), ParticipantInput::Received("bank", prepare(1, 0)));
+
+    let abort = Message::Decision(id(1, 0), Decision::Abort);
+    assert_eq!(deliver(&mut participant, abort), ["work", "finish"]);
+    assert!(participant.is_idle());
+}
+
+#[test]
+fn draining_participant_finishes_its_transactions_and_ignores_new_ones() {
+    let mut participant = new_participant(TwoPhaseConfig::default());
+    deliver(&mut participant, prepare(1, 0));
+    participant.handle(ms(0), ParticipantInput::Drain);
+
+    assert_eq!(deliver(&mut participant, prepare(1, 0)), ["Yes to bank"]);
+    assert_eq!(deliver(&mut participant, prepare(1, 1)), [""; 0]);
+
+    let commit = Message::Decision(id(1, 0), Decision::Commit);
+    assert_eq!(deliver(&mut participant, commit), ["finish", "Ack to bank"]);
+    assert!(participant.is_idle());
 }
