@@ -32,5 +32,5 @@
 
 #[doc(inline)]
 pub use greenroom_protocols::lock::{
-    Holder, LockCommand, LockError, LockLease, Locks, Waiter, with_lock,
+    Holder, LockCommand, LockError, LockLease, Locks, Waiter, try_with_lock, with_lock,
 };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom_protocols::lock::{LockError, LockLease, Locks, with_lock};
+use greenroom_protocols::lock::{LockError, LockLease, Locks, try_with_lock, with_lock};
 use greenroom_protocols::replicated_log::ReplicatedLog;
 
 use crate::cluster::Cluster;
@@ -46,6 +46,9 @@ impl Lock {
     /// The caller's [deadline](greenroom_resilience::Deadline) limits the wait. It does not affect
     /// the renewal or the release.
     ///
+    /// A shutdown gives `task` the system's [`stop_grace`](greenroom::System::stop_grace) to
+    /// [finish](LockLease::stopping), and then releases the lock.
+    ///
     /// # Errors
     ///
     /// Returns [`LockError`] if `ttl` is out of range, if the lock could not be acquired, or if it
@@ -60,5 +63,34 @@ impl Lock {
         task: impl AsyncFnOnce(LockLease) -> R,
     ) -> Result<R, LockError> {
         with_lock(&self.log, &self.name, ttl, task).await
+    }
+
+    /// Like [`run`](Self::run), but returns `None` without running `task` if the lock is held.
+    ///
+    /// The nodes share no clock, so a node takes the lock of a crashed holder only if it has
+    /// already found that lease at least one TTL earlier.
+    ///
+    /// ```no_run
+    /// # async fn demo(lock: greenroom::cluster::Lock) -> Result<(), greenroom::lock::LockError> {
+    /// let ttl = std::time::Duration::from_secs(10);
+    /// if lock.try_run(ttl, async |_lease| println!("importing")).await?.is_none() {
+    ///     println!("an import is already running");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Same as [`run`](Self::run).
+    ///
+    /// # Cancel safety
+    ///
+    /// Same as [`run`](Self::run).
+    pub async fn try_run<R>(
+        &self,
+        ttl: Duration,
+        task: impl AsyncFnOnce(LockLease) -> R,
+    ) -> Result<Option<R>, LockError> {
+        try_with_lock(&self.log, &self.name, ttl, task).await
     }
 }

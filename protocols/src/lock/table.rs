@@ -1,0 +1,219 @@
+//! [`Locks`]: the replicated table of locks.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::replicated_log::StateMachine;
+
+/// The lock table: a [`StateMachine`] that records the holder of each lock.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Locks {
+    holders: BTreeMap<String, Holder>,
+    /// The last epoch (fencing token) granted for any lock. One shared counter keeps each lock's
+    /// epochs increasing without storing released locks.
+    last_epoch: u64,
+    last_ticket: u64,
+}
+
+/// The current holder of a lock. Its lease changes with every acquisition and renewal, so a waiter
+/// that sees the same lease for a whole TTL knows that it has expired.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holder {
+    epoch: u64,
+    renewals: u64,
+    /// How long other nodes must wait after the acquisition or a renewal before taking the lock.
+    pub(super) ttl: Duration,
+    /// The ticket of the caller that holds the lock, or for which it is reserved.
+    ticket: u64,
+    /// The oldest waiter that has polled since the last release.
+    pub(super) next: Option<Waiter>,
+}
+
+impl Holder {
+    pub(super) const fn is_same_lease(&self, other: &Self) -> bool {
+        self.epoch == other.epoch && self.renewals == other.renewals
+    }
+}
+
+/// A caller that waits for a lock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Waiter {
+    /// The unique position in the order of arrival. The lowest goes first.
+    pub ticket: u64,
+    /// How long the lock stays reserved for this waiter after a release.
+    pub claim_within: Duration,
+}
+
+/// A command of the [`Locks`] state machine. Each can be repeated. A `String` is a lock's name.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum LockCommand {
+    /// Returns a new [ticket](Waiter::ticket).
+    TakeTicket,
+    /// Acquires the named lock with the given TTL if it is free, already belongs to the waiter, or
+    /// still has the given holder, whose lease has expired. Otherwise the waiter may become next.
+    Acquire(String, Duration, Option<Holder>, Waiter),
+    /// Renews the lease of the holder with the given epoch.
+    Renew(String, u64),
+    /// Gives up the claim of the given ticket. If it had the lock, that is reserved for the next
+    /// waiter.
+    Release(String, u64),
+}
+
+impl Locks {
+    pub(super) fn holder(&self, name: &str) -> Option<Holder> {
+        self.holders.get(name).copied()
+    }
+
+    /// Gives the lock `name` to `ticket`, and returns its epoch.
+    fn grant(&mut self, name: String, ticket: u64, ttl: Duration, next: Option<Waiter>) -> u64 {
+        self.last_epoch += 1;
+        let holder = Holder {
+            epoch: self.last_epoch,
+            renewals: 0,
+            ttl,
+            ticket,
+            next,
+        };
+        self.holders.insert(name, holder);
+
+        holder.epoch
+    }
+}
+
+impl StateMachine for Locks {
+    type Command = LockCommand;
+    /// The caller's ticket or epoch (fencing token) if the command succeeded, or else the lock's
+    /// current holder, if any.
+    type Response = Result<u64, Option<Holder>>;
+
+    fn raise_tokens(&mut self, floor: u64) {
+        self.last_epoch = self.last_epoch.max(floor);
+        self.last_ticket = self.last_ticket.max(floor);
+    }
+
+    fn apply(&mut self, command: LockCommand) -> Self::Response {
+        match command {
+            LockCommand::TakeTicket => {
+                self.last_ticket += 1;
+                Ok(self.last_ticket)
+            }
+            LockCommand::Acquire(name, ttl, expired, waiter) => match self.holders.get_mut(&name) {
+                None => Ok(self.grant(name, waiter.ticket, ttl, None)),
+                // The waiter claims its reservation, or did not get the earlier response.
+                Some(holder) if holder.ticket == waiter.ticket => {
+                    holder.renewals += 1;
+                    holder.ttl = ttl;
+                    Ok(holder.epoch)
+                }
+                Some(holder) if expired.is_some_and(|expired| expired.is_same_lease(holder)) => {
+                    let next = holder.next.filter(|next| next.ticket != waiter.ticket);
+                    Ok(self.grant(name, waiter.ticket, ttl, next))
+                }
+                Some(holder) => {
+                    if holder.next.is_none_or(|next| waiter.ticket <= next.ticket) {
+                        holder.next = Some(waiter);
+                    }
+                    Err(Some(*holder))
+                }
+            },
+            LockCommand::Renew(name, epoch) => match self.holders.get_mut(&name) {
+                Some(holder) if holder.epoch == epoch => {
+                    holder.renewals += 1;
+                    Ok(epoch)
+                }
+                holder => Err(holder.copied()),
+            },
+            LockCommand::Release(name, ticket) => {
+                let holder = self.holders.get_mut(&name).ok_or(None)?;
+                if holder.ticket != ticket {
+                    holder.next.take_if(|next| next.ticket == ticket);
+                    return Err(Some(*holder));
+                }
+
+                let Holder { epoch, next, .. } = *holder;
+                match next {
+                    Some(next) => {
+                        self.grant(name, next.ticket, next.claim_within, None);
+                    }
+                    None => {
+                        self.holders.remove(&name);
+                    }
+                }
+
+                Ok(epoch)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use greenroom_support::golden::{cbor, check};
+
+    use super::*;
+
+    const TTL: Duration = Duration::from_secs(10);
+
+    fn acquire(ticket: u64, expired: Option<Holder>) -> LockCommand {
+        let waiter = Waiter {
+            ticket,
+            claim_within: TTL,
+        };
+        LockCommand::Acquire("report".to_owned(), TTL, expired, waiter)
+    }
+
+    #[test]
+    fn lock_is_not_stolen_after_holder_renews() {
+        let renew = LockCommand::Renew("report".to_owned(), 1);
+        // A repeated acquisition extends the holder's lease too.
+        for renewal in [renew.clone(), acquire(1, None)] {
+            let mut locks = Locks::default();
+            assert_eq!(locks.apply(acquire(1, None)), Ok(1));
+
+            let observed = locks
+                .apply(acquire(2, None))
+                .expect_err("the lock should be held");
+
+            // The holder renews between the waiter's observation and its takeover attempt.
+            assert_eq!(locks.apply(renewal), Ok(1));
+            let holder = locks
+                .apply(acquire(2, observed))
+                .expect_err("the lock should still be held after a renewal");
+            assert_ne!(holder, observed);
+            assert_eq!(locks.apply(acquire(2, holder)), Ok(2));
+            assert!(locks.apply(renew.clone()).is_err());
+        }
+    }
+
+    #[test]
+    fn release_affects_only_its_own_ticket() {
+        let release = |ticket| LockCommand::Release("report".to_owned(), ticket);
+        let mut locks = Locks::default();
+        assert_eq!(locks.apply(acquire(1, None)), Ok(1));
+
+        for command in [acquire(2, None), release(2), acquire(3, None)] {
+            assert!(locks.apply(command).is_err());
+        }
+
+        assert_eq!(locks.apply(release(1)), Ok(1));
+        assert!(locks.apply(release(1)).is_err());
+        assert_eq!(locks.apply(acquire(3, None)), Ok(2));
+        assert_eq!(locks.apply(release(3)), Ok(2));
+        assert!(locks.holders.is_empty());
+    }
+
+    #[test]
+    fn log_records_match_their_fixture() {
+        check(
+            "log@1.locks",
+            &[
+                ("command", cbor!(<Locks as StateMachine>::Command)),
+                ("response", cbor!(<Locks as StateMachine>::Response)),
+                ("state", cbor!(Locks)),
+            ],
+        );
+    }
+}
