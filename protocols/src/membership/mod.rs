@@ -20,6 +20,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::{Stream, StreamExt, stream};
 use greenroom::remote::Node;
 use greenroom::{ActorRef, System, Topic};
 use greenroom_machine::NodeName;
@@ -93,6 +94,48 @@ impl Membership {
             .await
     }
 
+    /// Returns a stream of the [members](Self::members): the current ones at once, and then those
+    /// after each change. A slow reader skips to the latest. It ends when this node has left.
+    ///
+    /// ```
+    /// use futures::StreamExt;
+    ///
+    /// async fn report(membership: greenroom::membership::Membership) {
+    ///     let mut watch = membership.watch();
+    ///     while let Some(members) = watch.next().await {
+    ///         println!("the cluster has {} members", members.len());
+    ///     }
+    /// }
+    /// ```
+    pub fn watch(&self) -> impl Stream<Item = Vec<Arc<Member>>> + Send + Unpin + use<> {
+        let membership = self.clone();
+        let members = stream::unfold(None, move |previous| {
+            let membership = membership.clone();
+            async move {
+                let members = membership.members_other_than(previous).await.ok()?;
+                Some((members.clone(), Some(members)))
+            }
+        });
+        members.fuse().boxed()
+    }
+
+    /// Waits until the members differ from `previous`, and returns them.
+    async fn members_other_than(
+        &self,
+        previous: Option<Vec<Arc<Member>>>,
+    ) -> Result<Vec<Arc<Member>>, NotAMember> {
+        loop {
+            // Created before the query, so that no change is missed.
+            let changed = self.changed.notified();
+            let members = self.members().await?;
+            if previous.as_ref() != Some(&members) {
+                return Ok(members);
+            }
+
+            changed.await;
+        }
+    }
+
     /// Returns the state of the member `name` and its phi accrual suspicion level
     /// ([`Gossip::phi`]), or `None` if the member is unknown.
     ///
@@ -110,7 +153,7 @@ impl Membership {
 
     /// Returns the topic of membership events. A subscriber receives the events that occur after it
     /// subscribes. If a slow subscriber causes a backlog of about a thousand events, all
-    /// subscribers miss the further ones.
+    /// subscribers miss the further ones. To know the members, use [`watch`](Self::watch).
     #[must_use]
     pub fn events(&self) -> Topic<MembershipEvent> {
         self.events.clone()
