@@ -13,7 +13,7 @@ use greenroom::codec::reflection::MessageType;
 #[cfg(feature = "testkit")]
 use greenroom::remote::NodeExt;
 use greenroom::remote::RemoteMessage;
-use greenroom::{Actor, Failure, KeyedActors, SpawnError, SpawnKeyedActors};
+use greenroom::{Actor, ActorRef, Failure, KeyedActors, SpawnKeyedActors};
 #[cfg(feature = "cache")]
 use greenroom_protocols::cache::{DistributedCache, DistributedCacheConfig, DistributedCacheExt};
 #[cfg(feature = "consistency")]
@@ -45,6 +45,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+use crate::backend::Services;
 use crate::cluster::Cluster;
 use crate::error::ClusterError;
 #[cfg(feature = "testkit")]
@@ -59,9 +60,9 @@ impl Cluster {
     ///
     /// See `docs/protocols/replicated_log.md`.
     ///
-    /// The first start of a log waits until all voters have called this method, so open several
-    /// logs in the same order on all nodes. To add a log in a rolling upgrade, use
-    /// [`log_in_background`](Self::log_in_background).
+    /// A new log has no leader until all voters have called this method, and its requests fail with
+    /// `NoLeader` until then. The method waits for them for at most 2 s, and the node is ready
+    /// meanwhile, so a release that adds a log can be deployed and rolled back one node at a time.
     ///
     /// On etcd, call it only on the nodes that use the log. It waits for no others.
     ///
@@ -77,60 +78,6 @@ impl Cluster {
         self.register_types(name, Registered::log::<A>());
         let start = self.backend().start_log(name);
         self.start_component("log", name, start).await
-    }
-
-    /// Like [`log`](Self::log), but starts the log in a task, and the node can become ready in the
-    /// meantime. Returns a future of the result, which can be cloned.
-    ///
-    /// Use it in the release that adds a log to a running cluster. The log starts once the last
-    /// voter is upgraded, so with `log`, a rollout that waits for each node would never get there.
-    /// The node also stays ready while the log has no leader, as it does during a rollback.
-    ///
-    /// ```no_run
-    /// use futures::FutureExt;
-    /// use greenroom::replicated_log::KeyValue;
-    ///
-    /// # fn demo(cluster: greenroom::cluster::Cluster) {
-    /// let prices = cluster.log_in_background::<KeyValue>("prices");
-    /// // In a request handler:
-    /// if prices.clone().now_or_never().is_none() {
-    ///     println!("503: not all nodes are upgraded yet");
-    /// }
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// Same as [`log`](Self::log). The error is also logged.
-    ///
-    /// # Panics
-    ///
-    /// Panics if called outside a Tokio runtime.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future does not cancel the start.
-    pub fn log_in_background<A: StateMachine>(
-        &self,
-        name: &str,
-    ) -> impl Future<Output = Result<ReplicatedLog<A>, ClusterError>> + Clone + Send + Sync + use<A>
-    {
-        self.registry().start_in_background("log", name);
-
-        let cluster = self.clone();
-        let name = name.to_owned();
-        let start = async move {
-            let log = cluster.log(&name).await;
-            if let Err(error) = &log
-                && !cluster.is_shutting_down()
-            {
-                tracing::error!(log = name, %error, "failed to start a log in the background");
-            }
-
-            log
-        };
-
-        self.tasks().spawn_shared("start of a log", start)
     }
 
     /// Starts the sharded actor type `name`, with one actor per key on one node at a time.
@@ -365,14 +312,41 @@ impl Cluster {
         self.start_component("choreography", name, start).await
     }
 
-    /// Runs the actor that `factory` creates on the [leader](crate::Election), and on the next
-    /// leader if that one fails. Call it on every node that can be elected. In the release that
-    /// adds it, it runs once the leader has been upgraded.
+    /// Runs the actor that `factory` creates on the [leader](crate::Election), and returns a
+    /// reference that follows it from node to node. Call it on every node.
     ///
-    /// To receive messages from other nodes, the actor registers with the
-    /// [receptionist](greenroom::System::receptionist) under a key that all nodes
-    /// [share](greenroom::remote::Node::share). Protect its external effects with
-    /// [`Leadership::fence`], because a paused node may not yet know that it was replaced.
+    /// See `docs/cluster/election.md`.
+    ///
+    /// While no instance runs, as during a failover, a send waits for up to its timeout. An ask
+    /// then fails with [`Unreachable`](greenroom::AskError::Unreachable). In the release that adds
+    /// the singleton, it runs once the leader has been upgraded.
+    ///
+    /// An instance that fails or stops itself is restarted with a backoff from 20 ms to 5 s, for as
+    /// long as it takes, and keeps its mailbox. When its node shuts down, it handles its queued
+    /// messages before it moves. When its node loses the leadership in any other way, it is killed.
+    /// Protect its external effects with [`Leadership::fence`], because a paused node may not yet
+    /// know that it was replaced.
+    ///
+    /// ```no_run
+    /// use greenroom::prelude::*;
+    ///
+    /// #[derive(Default)]
+    /// struct Scheduler(Vec<String>);
+    ///
+    /// #[actor(remote = "shop/scheduler@1")]
+    /// impl Scheduler {
+    ///     #[message]
+    ///     fn submit(&mut self, job: String) -> usize {
+    ///         self.0.push(job);
+    ///         self.0.len()
+    ///     }
+    /// }
+    ///
+    /// # async fn demo(cluster: Cluster) -> Result<(), Box<dyn std::error::Error>> {
+    /// let scheduler = cluster.singleton("scheduler", |_| Scheduler::default()).await?;
+    /// let queued = scheduler.submit("report".to_owned()).await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     ///
@@ -381,32 +355,28 @@ impl Cluster {
     /// # Cancel safety
     ///
     /// If cancelled, the singleton is not started.
-    pub async fn singleton<A: Actor>(
+    #[doc(alias = "ClusterSingleton")]
+    pub async fn singleton<A: Actor<Msg: RemoteMessage>>(
         &self,
         name: &str,
-        factory: impl Fn(Leadership) -> A + Clone + Send + Sync + 'static,
-    ) -> Result<(), ClusterError> {
+        factory: impl Fn(Leadership) -> A + Send + Sync + 'static,
+    ) -> Result<ActorRef<A::Msg>, ClusterError> {
         let start = async {
             let election = self.backend().election().await?;
             #[cfg(feature = "testkit")]
             let factory = monitor::singleton(self.0.config.monitor.clone(), name, factory);
+            #[cfg(feature = "testkit")]
+            self.node().note_message_type(MessageType::of::<A::Msg>());
+
+            let singleton = election.singleton(self.node(), name, factory).await?;
             self.registry()
                 .inspect(|inspector| inspector.singleton(name, &election));
-
-            let system = self.system().clone();
-            let actor_name = format!("singleton-{name}");
-            self.tasks().spawn("singleton", async move {
-                match election.singleton(&system, &actor_name, factory).await {
-                    Ok(()) | Err(SpawnError::ShuttingDown) => {}
-                    // This node could be the leader without running the singleton.
-                    Err(error) => system.fail(ClusterError::start(&actor_name, error)),
-                }
-            });
-
-            Ok(())
+            Ok(singleton)
         };
 
-        self.registry().start_named("singleton", name, start).await
+        self.registry()
+            .start_named("singleton", name, Box::pin(start))
+            .await
     }
 
     /// Returns this node's two-phase commit coordinator, which the first call starts. Its decisions
@@ -452,13 +422,18 @@ impl Cluster {
     }
 
     /// Recovers `resource` and starts the two-phase commit participant `key` for it, which the
-    /// coordinators of all nodes can enlist. Start each key on only one node at a time; see
-    /// `docs/cluster/takeover.md`.
+    /// coordinators of all nodes can enlist.
+    ///
+    /// See `docs/protocols/two_phase.md`.
+    ///
+    /// If the resource is [shared](ResourceManager::is_shared), like a database, call this on any
+    /// number of nodes. One is active, and another takes over when it stops, or 5 s after it has
+    /// crashed. Any other resource belongs to the first node that starts its participant.
     ///
     /// # Errors
     ///
-    /// Returns [`ClusterError`] if the key's name is invalid or in use on this node, or recovery
-    /// fails.
+    /// Returns [`ClusterError`] if the key's name is invalid or in use on this node, recovery
+    /// fails, or the participant belongs to another node.
     ///
     /// # Cancel safety
     ///
@@ -470,7 +445,13 @@ impl Cluster {
     ) -> Result<Participant<P>, ClusterError> {
         let start = async {
             let config = self.0.config.two_phase.clone();
-            let participant = key.open(self.system(), resource, config).await?;
+            let Services {
+                decisions, locks, ..
+            } = self.backend().checked_services().await?;
+            let node = self.node().name();
+            let participant = key
+                .open_exclusive(node, &decisions, &locks, resource, config)
+                .await?;
             self.registry()
                 .inspect(|inspector| inspector.participant(key.name(), &participant));
             #[cfg(feature = "axum")]

@@ -26,7 +26,11 @@ use crate::error::ClusterError;
 ///             while let Some(epoch) = leadership.epoch() {
 ///                 // The database refuses a token that is lower than one that it has seen.
 ///                 delete_expired_carts(epoch.number()).await;
-///                 tokio::time::sleep(Duration::from_secs(60)).await;
+///
+///                 let pause = Duration::from_secs(60);
+///                 if tokio::time::timeout(pause, leadership.stopping()).await.is_ok() {
+///                     return;
+///                 }
 ///             }
 ///         })
 ///         .await;
@@ -71,7 +75,11 @@ impl Election {
     }
 
     /// Runs `task` each time this node becomes the leader, and cancels it when the node loses
-    /// leadership. Returns once the node has stopped.
+    /// leadership. Returns when the node stops.
+    ///
+    /// A task that panics is logged, and runs again after a backoff from 20 ms to 5 s. In a
+    /// shutdown, it [learns](Leadership::stopping) of that and has the system's
+    /// [`stop_grace`](greenroom::System::stop_grace) to finish, before the leadership moves on.
     ///
     /// A paused leader may not yet know that it was replaced, so protect the external effects of
     /// `task` with [`Leadership::fence`].
@@ -79,7 +87,7 @@ impl Election {
     /// # Cancel safety
     ///
     /// Cancelling this future cancels the running task. The node stays the leader.
-    pub async fn while_leading(&self, task: impl AsyncFn(Leadership)) {
+    pub async fn while_leading(&self, task: impl AsyncFnOnce(Leadership) + Clone) {
         self.0.while_leading(task).await;
     }
 

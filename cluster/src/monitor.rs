@@ -302,11 +302,11 @@ pub(crate) fn sharded_actors<K: Display, A, F: Fn(&K, ShardLease) -> A>(
 }
 
 /// Makes `factory` report the activations of the singleton `name`.
-pub(crate) fn singleton<A, F: Fn(Leadership) -> A + Clone>(
+pub(crate) fn singleton<A, F: Fn(Leadership) -> A>(
     monitor: Option<NodeMonitor>,
     name: &str,
     factory: F,
-) -> impl Fn(Leadership) -> A + Clone + use<A, F> {
+) -> impl Fn(Leadership) -> A + use<A, F> {
     let name = format!("singleton {name:?}");
     if let Some(NodeMonitor { monitor, process }) = &monitor {
         let singleton = (name.clone(), Arc::clone(process));

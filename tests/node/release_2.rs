@@ -19,7 +19,6 @@ use axum::Router;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::routing::{get, post};
-use futures::FutureExt;
 use greenroom::cluster::ClusterError;
 use greenroom::prelude::*;
 use greenroom::replicated_log::KeyValue;
@@ -37,7 +36,7 @@ impl Page {
 
 struct Janitor;
 
-#[actor]
+#[actor(remote = "test/janitor@1")]
 impl Janitor {
     #[started]
     fn on_start(&mut self) {
@@ -49,7 +48,7 @@ impl Janitor {
 }
 
 async fn start_additions(cluster: Cluster) -> Result<Router, ClusterError> {
-    let prices = cluster.log_in_background::<KeyValue>("prices");
+    let prices = cluster.log::<KeyValue>("prices").await?;
     let pages = cluster.durable(|_| Page).await?;
     cluster.singleton("janitor", |_| Janitor).await?;
 
@@ -58,9 +57,9 @@ async fn start_additions(cluster: Cluster) -> Result<Router, ClusterError> {
         let visits = visits.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error.to_string()));
         visits.map(|visits| visits.to_string())
     };
-    let read = async move || match prices.clone().now_or_never() {
-        Some(Ok(log)) if log.read(|_| ()).await.is_ok() => StatusCode::OK,
-        _ => StatusCode::SERVICE_UNAVAILABLE,
+    let read = async move || match prices.read(|_| ()).await {
+        Ok(()) => StatusCode::OK,
+        Err(_) => StatusCode::SERVICE_UNAVAILABLE,
     };
 
     Ok(Router::new()

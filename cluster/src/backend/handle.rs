@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom::Failure;
 use greenroom_protocols::Membership;
@@ -11,10 +12,11 @@ use greenroom_protocols::durable::store::EntityStore;
 use greenroom_protocols::durable::store::PostgresEntityStore;
 use greenroom_protocols::journal::Journal;
 use greenroom_protocols::replicated_log::{
-    LeaderElection, LogElectionExt, ReplicatedLog, StateMachine,
+    LeaderElection, LogElectionExt, ReplicatedLog, ReplicatedLogExt, StateMachine,
 };
 use greenroom_protocols::sharding::Sharding;
 use tokio::sync::OnceCell;
+use tokio::time::timeout;
 
 #[cfg(any(feature = "etcd", feature = "postgres"))]
 use super::providers::Data;
@@ -25,6 +27,10 @@ use super::services::Services;
 use crate::config::Config;
 use crate::error::ClusterError;
 use crate::node::{LogId, SharedResult};
+
+/// How long the start of a new log waits for the other voters to open it. If they run the same
+/// release and have started together, that takes a few hundred milliseconds.
+const NEW_LOG_WAIT: Duration = Duration::from_secs(2);
 
 /// The running backend of a node.
 pub(crate) struct Backend {
@@ -125,11 +131,61 @@ impl Backend {
     }
 
     /// Starts this node's replica of the application's log `name`.
+    ///
+    /// In a rolling deployment, the other voters open a new log only once this node is ready. So if
+    /// they are late, the start continues in the background.
     pub(crate) async fn start_log<A: StateMachine>(
         &self,
         name: &str,
     ) -> Result<ReplicatedLog<A>, Failure> {
-        self.providers.start_log(LogId::Application(name)).await
+        let providers = Arc::clone(&self.providers);
+        let log_name = name.to_owned();
+        let mut start =
+            async move { providers.start_log(LogId::Application(&log_name)).await }.boxed();
+
+        if !self.wait_for_cluster_if_new(name).await? {
+            return start.await;
+        }
+
+        if let Ok(started) = timeout(NEW_LOG_WAIT, &mut start).await {
+            return started;
+        }
+
+        let local = self.providers.local.clone();
+        let component = format!("log {name:?}");
+        let start = start.map(move |started| {
+            let error = |failure| ClusterError::start(&component, failure);
+            match started.map_err(error) {
+                Ok(log) => return Some(log),
+                Err(_) if local.is_shutting_down() => {}
+                Err(error) => local.system.fail(error),
+            }
+            None
+        });
+
+        let local = &self.providers.local;
+        let (log, task) = ReplicatedLog::starting(&local.system, start.boxed());
+        local.tasks.spawn("start of a log", task);
+        Ok(log)
+    }
+
+    /// Returns whether the log `name` needs the other voters for its start. If so, first waits
+    /// until the cluster exists.
+    fn wait_for_cluster_if_new<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<bool, Failure>> {
+        Box::pin(async move {
+            let is_new = match &self.providers.logs {
+                Logs::Raft(raft) => raft.is_new(LogId::Application(name)).await?,
+                _ => false,
+            };
+
+            if is_new {
+                self.services().await?;
+            }
+            Ok(is_new)
+        })
     }
 
     /// Returns the election of the cluster's leader, who runs the singletons.

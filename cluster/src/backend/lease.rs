@@ -122,7 +122,7 @@ pub(super) fn start(
     let lease = Arc::clone(&status.lease);
     let campaign = candidate.run(local.system.clone(), Arc::clone(&resigned));
     let resign = async move || {
-        lease.stop_singletons().await;
+        lease.stop_all_work().await;
         resigned.notify_one();
     };
     let limit = local
@@ -143,7 +143,7 @@ pub(super) fn start(
         ready(problem.map(|problem| format!("the Lease {path} {problem}"))).boxed()
     }));
 
-    Ok(Some(LeaderElection::new(status)))
+    Ok(Some(LeaderElection::new(&local.system, status)))
 }
 
 impl Candidate {

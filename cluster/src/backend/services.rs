@@ -5,6 +5,7 @@
 //! The built-in logs start with the node instead of on first use, because with Raft the first start
 //! of a log needs all voters: a lock that only one node takes would wait forever.
 
+use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use futures::{FutureExt, TryFutureExt};
 use greenroom::Failure;
 use greenroom_protocols::durable::store::ReplicatedEntityStore;
 use greenroom_protocols::host::Retry;
-use greenroom_protocols::lock::Locks;
+use greenroom_protocols::lock::{Locks, release_at_shutdown};
 use greenroom_protocols::replicated_log::{
     LogProxy, MemberKind, ProposeError, RaftStatus, ReplicatedLog, StateMachine,
 };
@@ -21,7 +22,7 @@ use greenroom_protocols::sharding::{MemberId, ShardMap, Sharding, ShardingConfig
 use greenroom_protocols::two_phase::{DecisionLog, TwoPhaseConfig, run_coordinator_failover};
 use greenroom_protocols::{ConfigExt, Membership};
 use tokio::sync::SetOnce;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::data_log::{DataLog, ShardLog};
 use super::providers::{Logs, Providers, no_logs};
@@ -81,6 +82,10 @@ impl Providers {
         id: LogId<'_>,
     ) -> Result<ReplicatedLog<A>, Failure> {
         let log = self.start_replica(id).await?;
+        if let Some(locks) = as_lock_table(&log) {
+            release_at_shutdown(locks).await?;
+        }
+
         self.register_log(id.name(), &log);
         self.add_log_check(id, Arc::new(log.clone()));
         Ok(log)
@@ -90,7 +95,7 @@ impl Providers {
         let name = id.name().to_owned();
         let registry = &self.local.registry;
         let limit = registry.health.config.timeout;
-        let is_optional = registry.is_in_background("log", &name);
+        let is_optional = matches!(id, LogId::Application(_)) && log.raft_handle().is_some();
         let check = move || {
             if is_optional {
                 check_optional_log(name.clone(), Arc::clone(&log), limit).boxed()
@@ -203,6 +208,10 @@ impl Providers {
     }
 }
 
+fn as_lock_table<A: StateMachine>(log: &ReplicatedLog<A>) -> Option<&ReplicatedLog<Locks>> {
+    <dyn Any>::downcast_ref(log)
+}
+
 /// Fails a node that joins with another number of shards. It would never get a lease.
 async fn check_shard_count(local: LocalNode, shards: ShardLog, own: u32) {
     let count = |map: &ShardMap<MemberId>| Some(map.owners(map.actor_types().next()?).len());
@@ -247,18 +256,26 @@ pub(super) async fn check_log(
     Some(format!("log {name:?} {problem}"))
 }
 
-/// Checks only the role in a log that other nodes may not have. If it had to be available, a
-/// rollout that waits for each node would stop at the first one after a rollback.
+/// Checks a log that other nodes may not have, because they run another release. If it had to have
+/// a leader, a rollout that waits for each node would stop at the first one. The built-in logs show
+/// whether the cluster has a quorum.
 async fn check_optional_log(name: String, log: Arc<dyn AnyLog>, limit: Duration) -> Option<String> {
-    let status = timeout(limit, log.raft_handle()?.status())
-        .await
-        .ok()?
-        .ok()?;
+    let started_at = Instant::now();
+    let status = match timeout(limit, log.raft_handle()?.status()).await {
+        Ok(Ok(status)) => status,
+        Ok(Err(error)) => return Some(format!("log {name:?} failed: {error}")),
+        Err(_) => return Some(format!("log {name:?} does not respond")),
+    };
 
-    match check_role(&status) {
-        Some(problem) if status.leader.is_some() => Some(format!("log {name:?} {problem}")),
-        _ => None,
+    // A replica awaits a join only if a running peer has the log. If this one replaces a voter, the
+    // rollout must not go on without it.
+    if status.leader.is_some() || status.is_awaiting_join {
+        return check_log(name, log, limit.saturating_sub(started_at.elapsed())).await;
     }
+
+    // Of the problems with the role, only this one ends without a leader.
+    let problem = check_role(&status).filter(|_| status.is_starting)?;
+    Some(format!("log {name:?} {problem}"))
 }
 
 /// Returns why a replica does not have its role yet. It serves reads before it votes, and a rolling

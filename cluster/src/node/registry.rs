@@ -1,6 +1,6 @@
 //! [`Registry`]: the components of a node, for unique names, inspection and readiness.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, Either, select};
@@ -29,8 +29,6 @@ pub(crate) struct Registry {
     system: System,
     /// The phase of each component, by its kind and name.
     components: Mutex<BTreeMap<String, Phase>>,
-    /// The components whose start does not delay readiness.
-    background: Mutex<BTreeSet<String>>,
     checks: Mutex<Vec<Check>>,
     pub(crate) health: NodeHealth,
     inspector: Mutex<Inspector>,
@@ -61,7 +59,6 @@ impl Registry {
         Self {
             system: system.clone(),
             components: Mutex::default(),
-            background: Mutex::default(),
             checks: Mutex::default(),
             health: NodeHealth::new(health),
             inspector: Mutex::default(),
@@ -141,23 +138,12 @@ impl Registry {
         })
     }
 
-    /// Lets the node be ready while the component `name` of this `kind` is starting.
-    pub(crate) fn start_in_background(&self, kind: &str, name: &str) {
-        self.background.lock().insert(format!("{kind} {name:?}"));
-    }
-
-    pub(crate) fn is_in_background(&self, kind: &str, name: &str) -> bool {
-        self.background.lock().contains(&format!("{kind} {name:?}"))
-    }
-
-    /// Returns the components that have not finished starting, except those in the background.
+    /// Returns the components that have not finished starting.
     pub(crate) fn starting(&self) -> Vec<String> {
         let components = self.components.lock();
-        let background = self.background.lock();
-
         components
             .iter()
-            .filter(|(name, phase)| **phase == Phase::Starting && !background.contains(*name))
+            .filter(|(_, phase)| **phase == Phase::Starting)
             .map(|(name, _)| name.clone())
             .collect()
     }

@@ -129,3 +129,41 @@ impl Tasks {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn panic_in_a_background_task_fails_the_node() {
+        let system = System::new("shop");
+        Tasks::new(&system).spawn("check", async { panic!("the check is broken") });
+
+        let failure = system.failed().await;
+        let is_task = matches!(failure.downcast_ref(), Some(ClusterError::Task { .. }));
+        assert!(is_task, "expected the error of a task, got {failure}");
+
+        let text = failure.to_string();
+        assert!(
+            text.contains("task `check`") && text.contains("is broken"),
+            "{text}"
+        );
+        assert!(system.shutdown().await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn background_tasks_have_ended_when_the_shutdown_returns() {
+        let system = System::new("shop");
+        let owned = Arc::new(());
+        let held = Arc::clone(&owned);
+        Tasks::new(&system).spawn("check", async move {
+            let _held = held;
+            pending::<()>().await;
+        });
+
+        system.shutdown().await.expect("a task is no accepted work");
+        assert_eq!(Arc::strong_count(&owned), 1);
+    }
+}

@@ -27,7 +27,8 @@ impl Cluster {
     /// default.
     ///
     /// A node is ready if it is not shutting down or drained, is a member of the cluster, has no
-    /// component that is still starting, and can make a linearizable read from each of its logs. A
+    /// component that is still starting, and can make a linearizable read from each of its logs. An
+    /// application's log on embedded Raft is exempt while it has no leader, as in a rollout. A
     /// node that joins as a voter must have been promoted in each of them; a learner does not wait
     /// for that, but must reach the stores of entities and sagas through a voter. If the node has
     /// sharded actors or entities, it needs a lease, and a running node that it reaches must take

@@ -59,7 +59,7 @@ impl Account {
 
 struct Auditor;
 
-#[actor]
+#[actor(remote = "shop/auditor@1")]
 impl Auditor {
     #[message]
     fn audit(&mut self) {}
@@ -196,9 +196,9 @@ async fn received_bonuses(sim: &SimulatedCluster<Shop>) -> Vec<u32> {
 fn orders_take_effect_once_under_all_faults() {
     let bank = ExternalService::new("bank");
     let client = bank.clone();
-    let next_release = move |cluster: Cluster| {
-        drop(cluster.log_in_background::<KeyValue>("prices"));
-        setup(cluster, client.clone(), SECOND)
+    let next_release = async move |cluster: Cluster| {
+        cluster.log::<KeyValue>("prices").await?;
+        setup(cluster, client.clone(), SECOND).await
     };
 
     let simulation = simulation(&bank, SECOND).next_release(next_release.clone());

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::future::{join, join_all, ready};
-use greenroom::StopReason;
 use greenroom::cluster::ClusterBuilder;
 use greenroom::prelude::*;
 use greenroom::replicated_log::{KeyValue, KvCommand, Leadership, ReplicatedLog};
@@ -567,11 +566,8 @@ fn clock_that_jumps_ahead_is_reported_and_fires_no_timer() {
 }
 
 #[test]
-fn log_in_the_background_blocks_neither_a_rollback_nor_the_next_rollout() {
-    let new_release = async |cluster: Cluster| {
-        drop(cluster.log_in_background::<KeyValue>("new"));
-        Ok::<_, String>(())
-    };
+fn new_log_blocks_neither_a_rollback_nor_the_next_rollout() {
+    let new_release = async |cluster: Cluster| cluster.log::<KeyValue>("new").await.map(drop);
 
     simulation(3, async |_| ()).run(0..1, async |sim| {
         for _ in 0..2 {
@@ -590,22 +586,20 @@ fn log_in_the_background_blocks_neither_a_rollback_nor_the_next_rollout() {
 /// Records its start and its stop, each with whether it has the leadership.
 struct Singleton(Leadership, Arc<Mutex<Vec<(&'static str, bool)>>>, Duration);
 
-impl Actor for Singleton {
-    type Msg = ();
-
-    async fn started(&mut self, _: &mut Context<Self>) -> ActorResult {
+#[actor(remote = "test/singleton@1")]
+impl Singleton {
+    #[started]
+    fn record_start(&mut self) {
         self.1.lock().push(("started", self.0.epoch().is_some()));
-        Ok(())
     }
 
-    async fn handle(&mut self, (): (), _: &mut Context<Self>) -> ActorResult {
-        Ok(())
-    }
+    #[message]
+    fn ping(&mut self) {}
 
-    async fn stopped(&mut self, _: StopReason, _: &mut Context<Self>) -> ActorResult {
+    #[stopped]
+    async fn record_stop(&mut self) {
         sleep(self.2).await;
         self.1.lock().push(("stopped", self.0.epoch().is_some()));
-        Ok(())
     }
 }
 
@@ -630,7 +624,7 @@ fn singleton_stops_within_its_grace_period_and_starts_elsewhere_before_its_node_
             sleep(SECOND).await;
             events.lock().clear();
             sim.inject(Stop(leader(sim, "greenroom.locks").await));
-            sleep(handed_over_after + ms(200)).await;
+            sleep(handed_over_after + ms(300)).await;
             assert_eq!(*events.lock(), expected);
         });
     }

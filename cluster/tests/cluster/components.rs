@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
-use greenroom::ServiceKey;
 use greenroom::prelude::*;
 use greenroom_cluster::{Cluster, ClusterError, ClusterExt};
 use greenroom_protocols::replicated_log::{
@@ -121,65 +120,6 @@ async fn only_nodes_with_entities_and_weight_get_shards() {
 
     sleep(Duration::from_secs(5)).await;
     assert_eq!(shard_count(&nodes[1], "n1").await, 256);
-}
-
-static SCHEDULER: ServiceKey<SchedulerMsg> = ServiceKey::new("scheduler");
-
-struct Scheduler(String);
-
-#[actor(remote = "shop/scheduler@1")]
-impl Scheduler {
-    #[started]
-    fn register(&mut self, ctx: &mut Context<Self>) {
-        assert!(
-            ctx.system()
-                .receptionist()
-                .register(&SCHEDULER, &ctx.myself())
-        );
-    }
-
-    #[message]
-    fn host(&mut self) -> String {
-        self.0.clone()
-    }
-}
-
-async fn scheduler_hosts(cluster: &Cluster) -> Vec<String> {
-    let schedulers = cluster.system().receptionist().find(&SCHEDULER);
-    let hosts = join_all(schedulers.iter().map(async |actor| actor.host().await)).await;
-    hosts.into_iter().flatten().collect()
-}
-
-#[tokio::test(start_paused = true)]
-async fn singleton_runs_once_and_moves_when_its_node_stops() {
-    let nodes = Deployment::default()
-        .start_all(&["n1", "n2", "n3", "n4"])
-        .await;
-    for node in &nodes {
-        node.node().share(&SCHEDULER).await.unwrap();
-        let name = node.node().name().to_owned();
-        node.singleton("scheduler", move |_| Scheduler(name.clone()))
-            .await
-            .unwrap();
-    }
-
-    wait_until_ready(&nodes).await;
-    sleep(Duration::from_secs(3)).await;
-    let host = nodes[3].inspect().await.singletons["scheduler"]
-        .clone()
-        .unwrap();
-    assert_eq!(scheduler_hosts(&nodes[3]).await, [host.as_str()]);
-
-    stop(
-        nodes
-            .iter()
-            .find(|node| node.node().name() == host)
-            .unwrap(),
-    )
-    .await;
-
-    let has_moved = async || matches!(&scheduler_hosts(&nodes[3]).await[..], [new] if *new != host);
-    eventually("it has moved", has_moved).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -56,6 +56,7 @@ async fn first_start_is_healthy_but_not_ready_until_all_voters_run() {
         assert_eq!(response.status(), status, "{path}");
     }
 
+    // For a short time, it waits for the other voters to open the log.
     let node = nodes[0].clone();
     tokio::spawn(async move { node.log::<KeyValue>("kv").await });
     sleep(Duration::from_secs(1)).await;

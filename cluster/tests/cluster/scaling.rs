@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use futures::FutureExt;
 use greenroom_cluster::Cluster;
-use greenroom_protocols::replicated_log::{KeyValue, KvCommand, ReplicatedLog, ReplicatedLogExt};
+use greenroom_protocols::replicated_log::{
+    KeyValue, KvCommand, ProposeError, ReplicatedLog, ReplicatedLogExt,
+};
 use greenroom_support::wait::eventually;
 use tokio::time::sleep;
 
@@ -53,30 +54,25 @@ async fn stopped_learner_leaves_the_logs_and_rejoins_with_its_data() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rollout_that_adds_a_log_in_the_background_gets_every_node_ready() {
+async fn log_that_a_rollout_adds_has_no_leader_until_the_last_voter_opens_it() {
     let mut deployment = Deployment::default();
     let mut nodes = deployment.start_all(&VOTERS).await;
     wait_until_ready(&nodes).await;
 
-    let mut logs = Vec::new();
+    let put = KvCommand::Put("tea".to_owned(), vec![1]);
+    let mut logs: Vec<ReplicatedLog<KeyValue>> = Vec::new();
     for (index, name) in VOTERS.into_iter().enumerate() {
-        assert!(
-            logs.iter()
-                .cloned()
-                .all(|log| FutureExt::now_or_never(log).is_none())
-        );
+        for log in &logs {
+            assert_eq!(log.propose(&put).await, Err(ProposeError::NoLeader));
+        }
 
         stop(&nodes[index]).await;
         nodes[index] = deployment.start(name).await;
-        logs.push(nodes[index].log_in_background::<KeyValue>("kv"));
-        sleep(Duration::from_secs(1)).await;
+        logs.push(open_log(&nodes[index]).await);
         wait_until_ready(&nodes).await;
     }
 
-    let has_started = async || logs.iter().all(|log| log.clone().now_or_never().is_some());
-    eventually("the log has started", has_started).await;
-    let log = logs.remove(0).await.unwrap();
-    let put = KvCommand::Put("tea".to_owned(), vec![1]);
-    log.propose(&put).await.unwrap().unwrap();
-    assert!(nodes[0].log_in_background::<KeyValue>("kv").await.is_err());
+    let is_available = async || logs[0].propose(&put).await.is_ok();
+    eventually("the first handle works", is_available).await;
+    assert!(nodes[0].log::<KeyValue>("kv").await.is_err());
 }

@@ -403,7 +403,7 @@ fn caught_panic_fails_the_run_unless_it_is_allowed() {
 
 struct Auditor;
 
-#[actor]
+#[actor(remote = "shop/auditor@1")]
 impl Auditor {
     #[message]
     fn audit(&mut self) {}

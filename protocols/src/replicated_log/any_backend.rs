@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use greenroom::System;
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::MemberKind;
 use tokio::time::sleep;
@@ -44,8 +45,17 @@ pub(super) trait AnyBackend: Any + Debug + Send + Sync {
 
     fn lease(&self) -> &Arc<LeaderLease>;
 
+    fn system(&self) -> &System;
+
+    /// Waits until the replica has started or has failed to. Until then, `lease` is a placeholder.
+    fn started(&self) -> BoxFuture<'_, ()> {
+        Box::pin(ready(()))
+    }
+
     /// Returns a new seed for the jitter of a retry loop.
-    fn jitter_seed(&self) -> u64;
+    fn jitter_seed(&self) -> u64 {
+        self.system().random()
+    }
 
     /// Announces that the health in the lease may have changed.
     fn health_changed(&self) {}

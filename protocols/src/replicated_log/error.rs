@@ -20,8 +20,8 @@ pub enum ProposeError {
     Unknown,
     /// No leader served the request: none is elected, it is unreachable from this replica, or it is
     /// transferring leadership. For an [external](super::external) log, its store is unavailable.
-    /// A read also fails this way if it times out while this replica catches up. The request had no
-    /// effect, and is safe to retry.
+    /// A new log has no leader until all voters have opened it. A read also fails this way if it
+    /// times out while this replica catches up. The request had no effect, and is safe to retry.
     #[error(
         "no leader is available, or this replica has not caught up with it; check that a quorum \
          of replicas, or the log's external store, is reachable and retry"

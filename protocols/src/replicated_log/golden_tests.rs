@@ -7,6 +7,7 @@ use greenroom_support::golden::{cbor, check, postcard};
 use super::heartbeats::Batch;
 use super::proxy_server::{Request, Response};
 use super::rpc::{BootstrapState, ReplicaRpc};
+use super::singleton::Announcement;
 use super::{KvActorMsg, ProposeError, SessionResponse, VersionConflict, Versioned};
 
 #[test]
@@ -25,6 +26,11 @@ fn replica_messages_match_their_fixture() {
 #[test]
 fn heartbeats_match_their_fixture() {
     check("heartbeats@1", &[("message", cbor!(Batch, Debug))]);
+}
+
+#[test]
+fn announcements_match_their_fixture() {
+    check("singleton@1", &[("message", cbor!(Announcement))]);
 }
 
 #[test]

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use greenroom::codec;
 use greenroom::remote::Node;
+use greenroom::{System, codec};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::MemberKind;
 use tokio::runtime::Handle;
@@ -25,6 +25,7 @@ use super::builder::ReplicatedLogBuilder;
 use super::error::ProposeError;
 use super::leader_lease::{LeaderInfo, Leadership};
 use super::raft_handle::RaftHandle;
+use super::starting::StartingLog;
 use super::state_machine::StateMachine;
 use crate::host::Retry;
 
@@ -70,6 +71,10 @@ impl<A: StateMachine> ReplicatedLog<A> {
         }
     }
 
+    pub(crate) fn system(&self) -> &System {
+        self.backend.system()
+    }
+
     /// Returns a new seed for the jitter of a retry loop.
     pub(crate) fn jitter_seed(&self) -> u64 {
         self.backend.jitter_seed()
@@ -112,9 +117,16 @@ impl<A: StateMachine> ReplicatedLog<A> {
 
     /// Proposes an idempotent `command` from a destructor, and repeats it during an outage for up
     /// to `limit`. What it frees must also expire by itself, because this process can crash.
-    pub(crate) fn propose_in_background(&self, command: &A::Command, limit: Duration) {
+    ///
+    /// `guard` is dropped when that has ended.
+    pub(crate) fn propose_in_background(
+        &self,
+        command: &A::Command,
+        limit: Duration,
+        guard: impl Send + 'static,
+    ) {
         if let Ok(command) = encode::<A>(command) {
-            propose_in_background(Arc::clone(&self.backend), command, limit);
+            propose_in_background(Arc::clone(&self.backend), command, limit, Box::new(guard));
         }
     }
 
@@ -223,8 +235,15 @@ pub trait ReplicatedLogExt<A: StateMachine> {
     /// Returns a builder for the replica of the log `name` on `node`.
     fn builder(node: &Node, name: &str) -> ReplicatedLogBuilder<A>;
 
+    /// Returns a handle that is without a leader until `start` has returned the replica, and the
+    /// task that runs `start`. If that returns `None` or is dropped, the log has stopped.
+    fn starting(
+        system: &System,
+        start: BoxFuture<'static, Option<ReplicatedLog<A>>>,
+    ) -> (ReplicatedLog<A>, BoxFuture<'static, ()>);
+
     /// Returns the operations specific to the built-in Raft, or `None` if the log is in an
-    /// [external](super::external) store.
+    /// [external](super::external) store or is still [starting](Self::starting).
     #[must_use]
     fn raft_handle(&self) -> Option<&RaftHandle>;
 
@@ -255,8 +274,25 @@ impl<A: StateMachine> ReplicatedLogExt<A> for ReplicatedLog<A> {
         ReplicatedLogBuilder::new(node, name)
     }
 
+    fn starting(
+        system: &System,
+        start: BoxFuture<'static, Option<Self>>,
+    ) -> (Self, BoxFuture<'static, ()>) {
+        let (backend, end) = StartingLog::new(system);
+        let task = async move {
+            if let Some(log) = start.await {
+                end.finish(log.backend);
+            }
+        };
+        (Self::new(backend), Box::pin(task))
+    }
+
     fn raft_handle(&self) -> Option<&RaftHandle> {
-        let backend: &dyn Any = &*self.backend;
+        let mut backend: &dyn Any = &*self.backend;
+        if let Some(starting) = backend.downcast_ref::<StartingLog>() {
+            backend = starting.replica().ok()?;
+        }
+
         backend.downcast_ref()
     }
 
@@ -316,7 +352,12 @@ fn propose_with_retry(
     })
 }
 
-fn propose_in_background(log: Arc<dyn AnyBackend>, command: Bytes, limit: Duration) {
+fn propose_in_background(
+    log: Arc<dyn AnyBackend>,
+    command: Bytes,
+    limit: Duration,
+    guard: Box<dyn Send>,
+) {
     let Ok(runtime) = Handle::try_current() else {
         return;
     };
@@ -325,6 +366,7 @@ fn propose_in_background(log: Arc<dyn AnyBackend>, command: Bytes, limit: Durati
         let attempt = || propose_encoded(&*log, &command);
         let retry = Retry::seeded(BACKGROUND_RETRY_DELAYS, log.jitter_seed());
         let _ = retry.run(attempt, ProposeError::is_transient).await;
+        drop(guard);
     };
     runtime.spawn(async move { timeout(limit, propose).await });
 }

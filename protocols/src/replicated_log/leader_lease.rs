@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::select;
+use futures::future::{join, select};
 use greenroom_protocols_core::raft::GroupId;
 use greenroom_protocols_core::{Epoch, Fenced, Health};
 use parking_lot::Mutex;
@@ -68,21 +68,47 @@ struct State {
     health: Health,
     /// Whether the node has resigned for good, whatever its `health`.
     has_resigned: bool,
-    /// The number of singletons that run on this node.
-    singletons: usize,
+    tasks: Running,
+    singletons: Running,
     /// The longest time that one of them may take to stop.
     stop_grace: Duration,
-    /// Whether they must stop, because the node is about to resign.
-    must_stop_singletons: bool,
 }
 
-/// Counts a singleton as running until it is dropped.
-pub(super) struct RunningSingleton<'a>(&'a LeaderLease);
+/// A kind of work that runs only on the leader.
+#[derive(Clone, Copy)]
+pub(super) enum Work {
+    /// Stops when a shutdown begins.
+    Task,
+    /// Serves calls during a shutdown, unless another node can take over.
+    Singleton,
+}
 
-impl Drop for RunningSingleton<'_> {
+/// The work of one kind on this node.
+#[derive(Debug, Default)]
+struct Running {
+    count: usize,
+    must_stop: bool,
+}
+
+impl State {
+    const fn running(&mut self, work: Work) -> &mut Running {
+        match work {
+            Work::Task => &mut self.tasks,
+            Work::Singleton => &mut self.singletons,
+        }
+    }
+}
+
+/// Counts a task or a singleton as running until it is dropped.
+pub(super) struct WorkGuard<'a> {
+    lease: &'a LeaderLease,
+    work: Work,
+}
+
+impl Drop for WorkGuard<'_> {
     fn drop(&mut self) {
-        self.0.state.lock().singletons -= 1;
-        self.0.changed.notify_waiters();
+        self.lease.state.lock().running(self.work).count -= 1;
+        self.lease.changed.notify_waiters();
     }
 }
 
@@ -111,6 +137,18 @@ impl Leadership {
     /// Cancel safe: it has no side effects.
     pub async fn lost(&self) {
         self.lost_for(Duration::ZERO).await;
+    }
+
+    /// Waits until this node begins to stop gracefully. It is still the leader then, and its tasks
+    /// have the system's [`stop_grace`](greenroom::System::stop_grace) to finish.
+    ///
+    /// A task that repeats its work waits for this between two rounds, and then returns.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn stopping(&self) {
+        self.lease.must_stop(Work::Task).await;
     }
 
     /// Waits until this node steps down, or its lease has been expired for `grace_period`. An
@@ -208,32 +246,41 @@ impl LeaderLease {
         self.state.lock().epoch.is_some()
     }
 
-    /// Returns `None` if no singleton may start any more.
-    pub(super) fn start_singleton(&self, stop_grace: Duration) -> Option<RunningSingleton<'_>> {
+    /// Returns `None` if no work of this kind may start any more.
+    pub(super) fn start_work(&self, work: Work, stop_grace: Duration) -> Option<WorkGuard<'_>> {
         let mut state = self.state.lock();
         state.stop_grace = state.stop_grace.max(stop_grace);
-        if state.must_stop_singletons {
+
+        let running = state.running(work);
+        if running.must_stop {
             return None;
         }
 
-        state.singletons += 1;
-        Some(RunningSingleton(self))
+        running.count += 1;
+        Some(WorkGuard { lease: self, work })
     }
 
-    /// Stops this node's singletons gracefully and for good, and waits until they have stopped, for
-    /// up to their system's [`stop_grace`](greenroom::System::stop_grace). An election calls this
-    /// in a shutdown, before it gives up the leadership, which kills those that are left.
+    /// Stops this node's singletons and leader tasks gracefully and for good, and waits until they
+    /// have stopped, for up to their system's [`stop_grace`](greenroom::System::stop_grace). An
+    /// election calls this in a shutdown, before it gives up the leadership, which ends those that
+    /// are left.
     ///
     /// # Cancel safety
     ///
-    /// If cancelled, the singletons still stop.
-    pub async fn stop_singletons(&self) {
-        self.state.lock().must_stop_singletons = true;
+    /// If cancelled, they still stop.
+    pub async fn stop_all_work(&self) {
+        join(self.stop_work(Work::Task), self.stop_work(Work::Singleton)).await;
+    }
+
+    pub(super) async fn stop_work(&self, work: Work) {
+        self.state.lock().running(work).must_stop = true;
         self.changed.notify_waiters();
 
         let stop_grace = self.state.lock().stop_grace;
-        let stopped = self.wait_for(|state| state.singletons == 0);
-        if timeout(stop_grace, stopped).await.is_err() {
+        let stopped = self.wait_for(|state| state.running(work).count == 0);
+
+        // A task reports by itself that it is cancelled.
+        if timeout(stop_grace, stopped).await.is_err() && matches!(work, Work::Singleton) {
             tracing::warn!(
                 ?stop_grace,
                 "a singleton has not stopped in time, and is killed; raise \
@@ -242,14 +289,15 @@ impl LeaderLease {
         }
     }
 
-    pub(super) async fn singletons_must_stop(&self) {
-        self.wait_for(|state| state.must_stop_singletons).await;
+    /// Waits until the work of this kind is asked to stop.
+    pub(super) async fn must_stop(&self, work: Work) {
+        self.wait_for(|state| state.running(work).must_stop).await;
     }
 
-    async fn wait_for(&self, condition: impl Fn(&State) -> bool) {
+    async fn wait_for(&self, condition: impl Fn(&mut State) -> bool) {
         loop {
             let changed = self.changed();
-            if condition(&self.state.lock()) {
+            if condition(&mut self.state.lock()) {
                 return;
             }
             changed.await;

@@ -1,21 +1,31 @@
-//! [`LeaderElection`], and the tasks and cluster singletons that run only on the leader.
+//! [`LeaderElection`], and the tasks that run only on the leader.
 
 use std::fmt;
-use std::future::{pending, ready};
+use std::future::{poll_fn, ready};
+use std::ops::RangeInclusive;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
-use greenroom::{Actor, ActorRef, SpawnError, System};
-use tokio::time::sleep;
+use greenroom::panic::catch_panic;
+use greenroom::{ActorRef, Failure, System};
+use tokio::time::{Instant, sleep};
 
 use super::error::ProposeError;
 use super::external::Election;
 use super::handle::ReplicatedLog;
-use super::leader_lease::{LeaderInfo, LeaderLease, Leadership};
+use super::leader_lease::{LeaderInfo, LeaderLease, Leadership, Work};
 use super::state_machine::StateMachine;
+use crate::host::Retry;
+
+/// The delays between the restarts of a task that panics, which are those of an actor.
+const RESTART_DELAYS: RangeInclusive<Duration> = Duration::from_millis(20)..=Duration::from_secs(5);
+
+/// The time for which a task must run until its next restart has the shortest delay again.
+const RESET_BACKOFF_AFTER: Duration = Duration::from_secs(30);
 
 type LeaderQuery = BoxFuture<'static, Result<Option<LeaderInfo>, ProposeError>>;
 
@@ -23,7 +33,8 @@ type LeaderQuery = BoxFuture<'static, Result<Option<LeaderInfo>, ProposeError>>;
 /// or one [without a log](Self::new), such as a Kubernetes Lease. Cheap to clone.
 #[derive(Clone)]
 pub struct LeaderElection {
-    lease: Arc<LeaderLease>,
+    pub(super) system: System,
+    pub(super) lease: Arc<LeaderLease>,
     leader: Arc<dyn Fn() -> LeaderQuery + Send + Sync>,
 }
 
@@ -39,12 +50,17 @@ impl<A: StateMachine> ReplicatedLog<A> {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn wait_for_leadership(&self) -> Result<Leadership, ProposeError> {
+        self.backend.started().await;
         self.election().wait_for_leadership().await
     }
 
     /// Runs `task` each time this node becomes the leader, and cancels it when the node loses
-    /// leadership. Use it for work such as a scheduler or a cleanup job. Returns when the replica
-    /// stops, for example after a disk failure.
+    /// leadership. Use it for work such as a scheduler or a cleanup job. Returns when the node
+    /// [resigns](Self::resign) or the replica stops.
+    ///
+    /// A task that panics is logged, and runs again after a backoff from 20 ms to 5 s. In a
+    /// shutdown, it [learns](Leadership::stopping) of that and has the system's
+    /// [`stop_grace`](System::stop_grace) to finish.
     ///
     /// The task can briefly run on two nodes, because a paused leader has not yet noticed that its
     /// lease has expired. Protect external effects with a [fencing token](Leadership::fence).
@@ -52,58 +68,16 @@ impl<A: StateMachine> ReplicatedLog<A> {
     /// # Cancel safety
     ///
     /// Cancelling this future cancels the running task.
-    pub async fn while_leading(&self, task: impl AsyncFn(Leadership)) {
+    pub async fn while_leading(&self, task: impl AsyncFnOnce(Leadership) + Clone) {
+        self.backend.started().await;
         self.election().while_leading(task).await;
-    }
-
-    /// Runs a cluster singleton. The actor that `factory` creates is spawned as `name` on the
-    /// leader, and is killed when that node loses leadership. If it stops or fails to start, it is
-    /// started again after 1 s. Call this on every node. It returns when the replica stops.
-    ///
-    /// A node that [resigns](Self::resign), as it does in a shutdown, first stops the actor
-    /// gracefully, for up to the system's [`stop_grace`](System::stop_grace).
-    ///
-    /// To be discoverable, the actor should register with the
-    /// [receptionist](greenroom::System::receptionist) when it starts. Protect its external effects
-    /// with a [fencing token](Leadership::fence), as with [`while_leading`](Self::while_leading).
-    ///
-    /// ```no_run
-    /// # use greenroom::prelude::*;
-    /// # use greenroom::replicated_log::{KeyValue, Leadership, ReplicatedLog};
-    /// struct Scheduler(Leadership);
-    ///
-    /// #[actor]
-    /// impl Scheduler {
-    ///     #[message]
-    ///     fn tick(&mut self) { println!("running on the leader only") }
-    /// }
-    ///
-    /// # async fn demo(log: ReplicatedLog<KeyValue>, system: System) {
-    /// tokio::spawn(async move { log.singleton(&system, "scheduler", Scheduler).await });
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// Returns [`SpawnError`] if `name` is taken or the system is shutting down.
-    ///
-    /// # Cancel safety
-    ///
-    /// If cancelled, the actor is killed.
-    #[doc(alias = "ClusterSingleton")]
-    pub async fn singleton<B: Actor>(
-        &self,
-        system: &System,
-        name: &str,
-        factory: impl Fn(Leadership) -> B + Clone + Send + 'static,
-    ) -> Result<(), SpawnError> {
-        self.election().singleton(system, name, factory).await
     }
 }
 
 /// Access to the [`LeaderElection`] of a [`ReplicatedLog`].
 pub trait LogElectionExt {
-    /// Returns a handle to the election of this log's leader.
+    /// Returns a handle to the election of this log's leader. If the log is still
+    /// [starting](super::ReplicatedLogExt::starting), this node is never elected through it.
     #[must_use]
     fn election(&self) -> LeaderElection;
 }
@@ -117,6 +91,7 @@ impl<A: StateMachine> LogElectionExt for ReplicatedLog<A> {
             async move { log.leader().await }.boxed()
         };
         LeaderElection {
+            system: self.system().clone(),
             lease: Arc::clone(self.backend.lease()),
             leader: Arc::new(leader),
         }
@@ -126,8 +101,9 @@ impl<A: StateMachine> LogElectionExt for ReplicatedLog<A> {
 impl LeaderElection {
     /// Creates a handle to `election`, which has stopped once it [closes](LeaderLease::close) its
     /// lease.
-    pub fn new(election: impl Election) -> Self {
+    pub fn new(system: &System, election: impl Election) -> Self {
         Self {
+            system: system.clone(),
             lease: Arc::clone(election.lease()),
             leader: Arc::new(move || ready(Ok(election.leader())).boxed()),
         }
@@ -181,83 +157,78 @@ impl LeaderElection {
     /// # Cancel safety
     ///
     /// Cancelling this future cancels the running task.
-    pub async fn while_leading(&self, task: impl AsyncFn(Leadership)) {
+    pub async fn while_leading(&self, task: impl AsyncFnOnce(Leadership) + Clone) {
+        let mut restarts = Retry::new(RESTART_DELAYS, &self.system);
         while let Ok(leadership) = self.wait_for_leadership().await {
-            let current = leadership.clone();
-            let task = async {
-                task(current).await;
+            let Some(running) = self.lease.start_work(Work::Task, self.system.stop_grace()) else {
+                return;
+            };
+
+            let started_at = Instant::now();
+            // With `AsyncFn` instead of a clone, rustc often cannot prove the caller to be `Send`.
+            let task = task.clone();
+            let task = async { task(leadership.clone()).await };
+            let end = match select(self.interruption(&leadership), pin!(unless_panic(task))).await {
+                Either::Left(_) => continue,
+                Either::Right((end, _)) => end,
+            };
+            drop(running);
+
+            match end {
                 // Do not run a finished task again within the same leadership.
-                pending::<()>().await;
-            };
-            select(pin!(leadership.lost()), pin!(task)).await;
-        }
-    }
-
-    /// Runs a cluster singleton on the leader, like [`ReplicatedLog::singleton`].
-    ///
-    /// # Errors
-    ///
-    /// Returns [`SpawnError`] if `name` is taken or the system is shutting down.
-    ///
-    /// # Cancel safety
-    ///
-    /// If cancelled, the actor is killed.
-    pub async fn singleton<B: Actor>(
-        &self,
-        system: &System,
-        name: &str,
-        factory: impl Fn(Leadership) -> B + Clone + Send + 'static,
-    ) -> Result<(), SpawnError> {
-        const RESTART_DELAY: Duration = Duration::from_secs(1);
-
-        let mut has_cancelled_start = false;
-        while let Ok(leadership) = self.wait_for_leadership().await {
-            let Some(_running) = self.lease.start_singleton(system.stop_grace()) else {
-                break;
-            };
-
-            let factory = factory.clone();
-            let current = leadership.clone();
-            let spawn = system.spawn(name, move || factory(current.clone()));
-            let start = pin!(spawn.into_future());
-
-            // Leadership can be lost while a slow actor is still starting.
-            match select(start, pin!(leadership.lost())).await {
-                Either::Left((Ok(actor), lost)) => {
-                    has_cancelled_start = false;
-                    let guard = KillOnDrop(actor);
-                    let restart = async {
-                        let must_stop = pin!(self.lease.singletons_must_stop());
-                        match select(pin!(guard.0.terminated()), must_stop).await {
-                            Either::Left(_) => sleep(RESTART_DELAY).await,
-                            Either::Right(((), terminated)) => {
-                                guard.0.stop();
-                                terminated.await;
-                            }
-                        }
-                    };
-
-                    select(lost, pin!(restart)).await;
-                    guard.0.kill();
-                    guard.0.terminated().await;
-                }
-                Either::Left((Err(error), _)) => {
-                    let failure = match error {
-                        SpawnError::Failed(failure) => format!("{failure:#}"),
-                        SpawnError::Stopped => error.to_string(),
-                        // The actor of a cancelled start keeps its name until it has terminated.
-                        SpawnError::NameTaken(_) if has_cancelled_start => error.to_string(),
-                        _ => return Err(error),
-                    };
-                    tracing::error!(name, %failure, "singleton failed to start; retrying in 1 s");
-                    sleep(RESTART_DELAY).await;
-                }
-                Either::Right(_) => has_cancelled_start = true,
+                Ok(()) => leadership.lost().await,
+                Err(failure) => sleep(restart_delay(&mut restarts, started_at, &failure)).await,
             }
         }
-
-        Ok(())
     }
+
+    /// Waits until a running task must be cancelled.
+    fn interruption<'a>(&'a self, leadership: &'a Leadership) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let stop_grace = self.system.stop_grace();
+            let mut is_stopping = false;
+            let overdue = async {
+                leadership.stopping().await;
+                is_stopping = true;
+                sleep(stop_grace).await;
+            };
+            select(pin!(overdue), pin!(leadership.lost())).await;
+
+            if is_stopping {
+                tracing::warn!(
+                    ?stop_grace,
+                    "a leader's task has not finished in time, and is cancelled; let it return \
+                     after `Leadership::stopping`, or raise `SystemBuilder::stop_grace`"
+                );
+            }
+        })
+    }
+}
+
+/// Runs `task`, and returns its panic as an error.
+async fn unless_panic(task: impl Future<Output = ()>) -> Result<(), Failure> {
+    let mut task = pin!(task);
+    poll_fn(|cx| match catch_panic(|| task.as_mut().poll(cx)) {
+        Ok(poll) => poll.map(Ok),
+        Err(failure) => Poll::Ready(Err(failure)),
+    })
+    .await
+}
+
+/// Reports the `failure` of a task, and returns the delay before it runs again.
+fn restart_delay(restarts: &mut Retry, started_at: Instant, failure: &Failure) -> Duration {
+    if started_at.elapsed() >= RESET_BACKOFF_AFTER {
+        restarts.reset();
+    }
+
+    let delay = restarts.next_delay();
+    tracing::error!(
+        failure = format_args!("{failure:#}"),
+        restarts = restarts.retries(),
+        ?delay,
+        "a leader's task has panicked; restarting it"
+    );
+    delay
 }
 
 impl fmt::Debug for LeaderElection {

@@ -235,8 +235,8 @@ fn map_ask_error(error: &AskError) -> ProposeError {
 }
 
 impl AnyBackend for RaftHandle {
-    fn jitter_seed(&self) -> u64 {
-        self.system.random()
+    fn system(&self) -> &System {
+        &self.system
     }
 
     fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<AnyValue, ProposeError>> {

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join;
 use greenroom::{ShutdownPhase, System};
 use greenroom_protocols_core::Health;
 use tokio::time::timeout;
 
 use super::any_backend::AnyBackend;
 use super::handle::ReplicatedLog;
+use super::leader_lease::Work;
 use super::state_machine::StateMachine;
 
 /// How many election timeouts each step of a resignation may take. They usually take milliseconds,
@@ -37,14 +39,14 @@ impl<A: StateMachine> ReplicatedLog<A> {
     }
 
     /// Makes this node [withdrawn](Health::Withdrawn) for good. If it is the leader and another
-    /// node can take over, this stops its singletons gracefully, hands over, and waits until
-    /// another node is elected. The singletons get the system's [`stop_grace`](System::stop_grace),
-    /// and each other step five election timeouts. The replica keeps running. A system shutdown
-    /// does this before it stops any actor.
+    /// node can take over, this stops its tasks and singletons gracefully, hands over, and waits
+    /// until another node is elected. They get the system's [`stop_grace`](System::stop_grace), and
+    /// each other step five election timeouts. The replica keeps running. A system shutdown does
+    /// this before it stops any actor.
     ///
     /// # Cancel safety
     ///
-    /// If cancelled, the singletons may have stopped while the node still leads. Call it again.
+    /// If cancelled, they may have stopped while the node still leads. Call it again.
     pub async fn resign(&self) {
         resign(&*self.backend).await;
     }
@@ -56,7 +58,7 @@ async fn resign(log: &dyn AnyBackend) {
     let must_hand_over = async || lease.is_elected() && log.has_successor().await;
     let had_successor = timeout(limit, must_hand_over()).await == Ok(true);
     if had_successor {
-        lease.stop_singletons().await;
+        lease.stop_all_work().await;
     }
 
     lease.resign();
@@ -98,7 +100,8 @@ pub(super) fn resign_on_shutdown(system: &System, log: &Arc<dyn AnyBackend>) {
     let log = Arc::downgrade(log);
     let hook = async move || {
         if let Some(log) = log.upgrade() {
-            resign(&*log).await;
+            // The tasks need their time to finish even if no other node can take over.
+            join(log.lease().stop_work(Work::Task), resign(&*log)).await;
         }
     };
     system.on_shutdown(ShutdownPhase::Announce, "leadership", limit, hook);

@@ -452,7 +452,7 @@ impl<A: StateMachine<Response: Clone>> Session<A> {
 impl<A: StateMachine<Response: Clone>> Drop for Session<A> {
     fn drop(&mut self) {
         let close = SessionRequest::Close(self.client);
-        self.log.propose_in_background(&close, IDLE_TIMEOUT);
+        self.log.propose_in_background(&close, IDLE_TIMEOUT, ());
     }
 }
 

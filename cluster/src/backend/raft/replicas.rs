@@ -10,7 +10,7 @@ use greenroom_protocols::Membership;
 use greenroom_protocols::journal::JournalStore;
 use greenroom_protocols::replicated_log::{
     MemberKind, NodeName, RaftConfig, ReplicatedLog, ReplicatedLogBuilder, ReplicatedLogExt,
-    SharedHeartbeats, StartError, StateMachine,
+    SharedHeartbeats, StartError, StateMachine, has_replica,
 };
 use tokio::sync::SetOnce;
 
@@ -176,6 +176,12 @@ impl Raft {
         self.on_started(id, Arc::new(log.clone())).await?;
 
         Ok(log)
+    }
+
+    /// Returns whether this node has no replica of the log `id` yet, so that its start needs
+    /// others.
+    pub(crate) async fn is_new(&self, id: LogId<'_>) -> Result<bool, Failure> {
+        Ok(!has_replica(&self.store.journal(id.name())).await?)
     }
 
     /// Returns the voters and their addresses, as far as they are configured or known.

@@ -165,8 +165,8 @@ impl Backend {
 }
 
 impl AnyBackend for Backend {
-    fn jitter_seed(&self) -> u64 {
-        self.system.random()
+    fn system(&self) -> &System {
+        &self.system
     }
 
     fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<AnyValue, ProposeError>> {

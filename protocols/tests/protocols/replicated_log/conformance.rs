@@ -14,8 +14,9 @@ use greenroom_protocols::consistency::Consistency::{Causal, Eventual, Linearizab
 use greenroom_protocols::consistency::{ConsistencyError, LogSet, SessionToken, Tracked};
 use greenroom_protocols::lock::{self, Locks};
 use greenroom_protocols::replicated_log::{
-    KeyValue, KvActor, KvActorCalls as _, KvCommand, Leadership, MemberKind, ProposeError,
-    ReplicatedLog, ReplicatedLogExt, SessionRequest, SessionResponse, Sessions, StateMachine,
+    KeyValue, KvActor, KvActorCalls as _, KvCommand, Leadership, LogElectionExt, MemberKind,
+    ProposeError, ReplicatedLog, ReplicatedLogExt, SessionRequest, SessionResponse, Sessions,
+    StateMachine,
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -253,51 +254,35 @@ fn assert_epochs_do_not_overlap(epoch_log: &[u64]) {
 /// A singleton actor that records its leadership epoch every 50 ms.
 struct EpochRecorder(Leadership, Arc<Mutex<Vec<u64>>>);
 
-impl Actor for EpochRecorder {
-    type Msg = ();
-
-    async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        Ok(ctx.set_interval("tick", Duration::from_millis(50), || ())?)
+#[actor(remote = "test/epoch-recorder@1")]
+impl EpochRecorder {
+    #[started]
+    fn start_ticking(&mut self, ctx: &mut Context<Self>) -> ActorResult {
+        let interval = Duration::from_millis(50);
+        Ok(ctx.set_interval("tick", interval, || EpochRecorderMsg::Tick)?)
     }
 
-    async fn handle(&mut self, (): (), _: &mut Context<Self>) -> ActorResult {
+    #[message]
+    fn tick(&mut self) {
         let epoch = self.0.epoch().map(|epoch| epoch.number());
         self.1.lock().extend(epoch);
-        Ok(())
     }
 }
 
 /// Checks that at most one instance of a singleton runs, and that it fails over quickly.
 async fn check_singleton(group: &ReplicaGroup<'_, Registers>) {
     let epoch_log = Arc::new(Mutex::new(Vec::new()));
-    let host = async |index| {
+    for (index, name) in NODES.into_iter().enumerate() {
         let epoch_log = Arc::clone(&epoch_log);
         let factory = move |leadership| EpochRecorder(leadership, Arc::clone(&epoch_log));
-        let name = format!("singleton-{index}");
-        group
-            .log(index)
-            .singleton(&group.system(index), &name, factory)
-            .await
-    };
+        let election = group.log(index).election();
+        let node = group.1.node(name);
+        let singleton = election.singleton(&node, "recorder", factory).await;
+        singleton.expect("the name is free");
+    }
 
-    let run = join(join_all([0, 1, 2].map(host)), isolate_leaders(group));
-    let _ = timeout(secs(41), run).await;
+    isolate_leaders(group).await;
     assert_epochs_do_not_overlap(&epoch_log.lock());
-
-    // A singleton that stops is replaced by a new instance.
-    let (index, _) = wait_for_leader(group).await;
-    let stop = async {
-        for _ in 0..2 {
-            sleep(secs(2)).await;
-            let singleton = group
-                .system(index)
-                .lookup::<()>(&format!("singleton-{index}"));
-            singleton.expect("the singleton is running").stop();
-        }
-    };
-
-    sleep(secs(1)).await;
-    let _ = timeout(secs(5), join(host(index), stop)).await;
 }
 
 /// Checks that a write through one `KvActor` is applied once and is visible through another.

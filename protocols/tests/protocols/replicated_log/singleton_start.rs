@@ -4,29 +4,30 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::{Actor, ActorRef, ActorResult, Context, testkit};
+use greenroom::prelude::*;
+use greenroom::testkit;
 use greenroom_protocols::Epoch;
 use greenroom_protocols::replicated_log::{GroupId, LeaderElection, LeaderLease};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
+use super::support::start_sole_node;
 use crate::consistency::external::ManualElection;
 
 /// Records each instance, and never finishes starting.
 #[derive(Clone, Default)]
-struct Starting(Arc<Mutex<Vec<ActorRef<()>>>>);
+struct Starting(Arc<Mutex<Vec<ActorRef<StartingMsg>>>>);
 
-impl Actor for Starting {
-    type Msg = ();
-
-    async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
+#[actor(remote = "test/starting@1")]
+impl Starting {
+    #[started]
+    async fn hang(&mut self, ctx: &mut Context<Self>) {
         self.0.lock().push(ctx.myself());
-        pending().await
+        pending::<()>().await;
     }
 
-    async fn handle(&mut self, (): (), _: &mut Context<Self>) -> ActorResult {
-        Ok(())
-    }
+    #[message]
+    fn ping(&mut self) {}
 }
 
 fn elect(lease: &LeaderLease, term: u64) {
@@ -35,26 +36,28 @@ fn elect(lease: &LeaderLease, term: u64) {
     lease.extend(Duration::from_secs(60));
 }
 
-fn assert_starts_again_after(interrupt: fn(&LeaderLease, &ActorRef<()>)) {
+fn assert_starts_again_after(interrupt: fn(&LeaderLease, &ActorRef<StartingMsg>)) {
     testkit::run(1, async |system| {
         let lease = LeaderLease::new(Instant::now());
         let instances = Starting::default();
-        let election = LeaderElection::new(ManualElection(Arc::clone(&lease)));
+        let election = LeaderElection::new(&system, ManualElection(Arc::clone(&lease)));
         elect(&lease, 1);
 
         let actor = instances.clone();
         let factory = move |_| actor.clone();
-        let task = tokio::spawn(async move { election.singleton(&system, "only", factory).await });
+        let node = start_sole_node(&system, "ann").await;
+        let singleton = election.singleton(&node, "only", factory).await;
+        singleton.expect("the name is free");
         sleep(Duration::from_secs(2)).await;
 
         interrupt(&lease, &instances.0.lock()[0]);
         sleep(Duration::from_secs(2)).await;
         let stopped = Vec::from_iter(instances.0.lock().iter().map(ActorRef::is_stopped));
-        lease.close();
-        task.await
-            .expect("no panic")
-            .expect("only the close ends it");
         assert_eq!(stopped, [true, false]);
+
+        // A graceful stop would wait for the start.
+        lease.close();
+        sleep(Duration::from_secs(1)).await;
     });
 }
 

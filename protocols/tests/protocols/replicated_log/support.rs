@@ -96,6 +96,7 @@ type ReplicaMap<A, D> = BTreeMap<&'static str, Replica<A, D>>;
 
 struct Replica<A: StateMachine, D> {
     system: System,
+    node: Node,
     disk: D,
     journals: JournalStore,
     log: ReplicatedLog<A>,
@@ -154,6 +155,7 @@ impl<A: StateMachine, D: TestDisk> TestReplicas<A, D> {
             let log = log.expect("the log starts");
             let replica = Replica {
                 system,
+                node,
                 disk: disk.clone(),
                 journals: store,
                 log,
@@ -171,6 +173,10 @@ impl<A: StateMachine, D: TestDisk> TestReplicas<A, D> {
 
     pub(crate) fn system(&self, name: &str) -> System {
         self.0.borrow()[name].system.clone()
+    }
+
+    pub(crate) fn node(&self, name: &str) -> Node {
+        self.0.borrow()[name].node.clone()
     }
 
     pub(crate) fn disk(&self, name: &str) -> D {
