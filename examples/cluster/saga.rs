@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use greenroom::durable::DurableEntities;
 use greenroom::remote::ReconnectingRef;
+use greenroom::resilience::Backoff;
 use greenroom::resilience::{CircuitBreakerConfig, ConfigError, Pipeline, RetryConfig};
 use greenroom::saga::{
     SagaConfig, SagaDefinition, StepConfig, StepContext, StepError, StepGraphError,
@@ -63,9 +64,10 @@ fn definition(
     pipeline: &Pipeline,
 ) -> Result<SagaDefinition<Order>, StepGraphError> {
     // A short backoff lets orders resume soon after the bank recovers.
+    let delays = Duration::from_millis(10)..=Duration::from_secs(120);
     let config = SagaConfig::default().steps(
         StepConfig::default()
-            .initial_backoff(Duration::from_millis(10))
+            .backoff(Backoff::exponential(delays))
             .max_attempts(15),
     );
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use greenroom::unstable::machine::Machine;
 use greenroom_protocols_core::saga::{
-    Input, Output, Saga, SagaConfig, SagaLogRecord, SagaOutcome, SagaPlan, SignalState, StepConfig,
-    StepGraph, StepKind, StepOutcome,
+    Input, Output, Saga, SagaLogRecord, SagaOutcome, SagaPlan, SignalState, StepGraph, StepKind,
+    StepLimits, StepOutcome,
 };
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
@@ -94,8 +94,11 @@ impl State {
 
 impl SagaModel {
     fn open(&self, records: &[SagaLogRecord<()>]) -> Saga<()> {
-        let config = SagaConfig::default().steps(StepConfig::default().max_attempts(1));
-        let plan = SagaPlan::new(Arc::clone(&self.definition), &config);
+        let limits = StepLimits {
+            max_attempts: 1,
+            ..StepLimits::default()
+        };
+        let plan = SagaPlan::new(Arc::clone(&self.definition), |_| limits);
         Saga::open(Duration::ZERO, Arc::new(plan), records.iter().cloned())
     }
 }

@@ -13,8 +13,8 @@ use crate::model::{Actor, Input, Message, Output};
 use crate::parse::{self, types};
 
 const ARGUMENTS: [&str; 6] = [
-    "timeout",
-    "attempts",
+    "attempt_timeout",
+    "max_attempts",
     "backoff",
     "max_concurrent",
     "key",
@@ -110,7 +110,9 @@ fn parse_arguments(attribute: &Attribute, errors: &mut Errors) -> TaskArguments 
 
 fn check_value(name: &Ident, value: &Expr) -> syn::Result<()> {
     let text = match (name.to_string().as_str(), value) {
-        ("timeout", Expr::Lit(_)) => "`timeout` takes a `Duration`: `Duration::from_secs(5)`",
+        ("attempt_timeout", Expr::Lit(_)) => {
+            "`attempt_timeout` takes a `Duration`: `Duration::from_secs(5)`"
+        }
         ("backoff", Expr::Lit(_) | Expr::Range(_)) => {
             "`backoff` takes a `Backoff`: `Backoff::constant(delay)` or \
              `Backoff::exponential(min..=max)`"
@@ -255,7 +257,7 @@ impl Task {
             .iter()
             .map(|(name, value)| match &*name.to_string() {
                 "key" => quote!(),
-                "timeout" | "backoff" => quote!(#name: #value,),
+                "attempt_timeout" | "backoff" => quote!(#name: #value,),
                 _ => quote!(#name: ::core::option::Option::Some(#value),),
             });
 

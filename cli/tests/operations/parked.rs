@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use greenroom::durable::DurableConfig;
 use greenroom::prelude::*;
+use greenroom::resilience::Backoff;
 use greenroom::unstable::cluster::ClusterExt;
 use greenroom::unstable::durable::ParkedMessage;
 use greenroom_support::wait::eventually;
@@ -89,7 +90,7 @@ async fn parked_messages_are_controlled_through_a_node_without_entities() {
 
     let config = DurableConfig::default()
         .max_attempts(2)
-        .retry_delays(Duration::from_millis(1)..=Duration::from_millis(1));
+        .backoff(Backoff::constant(Duration::from_millis(1)));
     let shared = Arc::clone(&is_open);
     let accounts = second.durable_with(config, move |_| Account {
         is_open: Arc::clone(&shared),

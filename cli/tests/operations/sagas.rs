@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use greenroom::resilience::Backoff;
 use greenroom::saga::{SagaConfig, SagaDefinition, SagaOutcome, SagaState, StepConfig, StepError};
 use greenroom_support::wait::eventually;
 
@@ -13,9 +14,10 @@ use crate::rig::assert_contains;
 /// A saga whose step is retried until it is cancelled, and whose compensation needs a repair.
 fn trip(is_repaired: Arc<AtomicBool>) -> SagaDefinition<u32> {
     let down = || StepError::Unknown("the hotel is down".to_owned());
+    let delays = Duration::from_millis(10)..=Duration::from_secs(120);
     let config = SagaConfig::default().steps(
         StepConfig::default()
-            .initial_backoff(Duration::from_millis(10))
+            .backoff(Backoff::exponential(delays))
             .max_attempts(u32::MAX)
             .max_compensation_attempts(1),
     );

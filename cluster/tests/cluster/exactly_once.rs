@@ -9,6 +9,7 @@ use greenroom::durable::{
     Schedule,
 };
 use greenroom::prelude::*;
+use greenroom::resilience::Backoff;
 use greenroom::saga::{
     Aborted, SagaDefinition, SagaDefinitionBuilder, SagaName, SagaSignal, Sagas, StepContext,
     StepError,
@@ -641,7 +642,7 @@ fn projection(nodes: usize) -> Simulation<Projected> {
     let setup = async |cluster: Cluster| {
         let config = DurableConfig::default()
             .max_attempts(3)
-            .retry_delays(ms(10)..=ms(20));
+            .backoff(Backoff::exponential(ms(10)..=ms(20)));
         let totals = cluster.durable(|_| Total).await?;
         let accounts = cluster.durable_with(config, |_| Account).await?;
 

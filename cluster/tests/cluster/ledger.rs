@@ -11,6 +11,7 @@ use greenroom::durable::{
     Change, DurableConfig, FeedItem, Projection, ProjectionAction, ProjectionStatus, Schedule,
 };
 use greenroom::prelude::*;
+use greenroom::resilience::Backoff;
 use greenroom::testkit::ClusterFault::Crash;
 use greenroom::testkit::{SimulatedCluster, Simulation};
 use greenroom::unstable::cluster::ClusterExt;
@@ -201,8 +202,8 @@ impl Member {
         };
 
         Projection::at_least_once(projection, handler)
-            .timeout(ms(500))
-            .retry_delays(ms(10)..=ms(100))
+            .attempt_timeout(ms(500))
+            .backoff(Backoff::exponential(ms(10)..=ms(100)))
     }
 
     /// Returns the items of the entity `key` that `projection` has got, including repeats.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom::cluster::Cluster;
+use greenroom::resilience::Backoff;
 use greenroom::saga::{
     IdempotencyKey, SagaConfig, SagaDefinition, SagaError, SagaOutcome, Sagas, StepConfig,
     StepContext, StepError,
@@ -96,8 +97,9 @@ impl Services {
                 StepConfig::default()
                     .max_attempts(u32::MAX)
                     .max_compensation_attempts(2)
-                    .initial_backoff(Duration::from_millis(2))
-                    .max_backoff(Duration::from_secs(2)),
+                    .backoff(Backoff::exponential(
+                        Duration::from_millis(2)..=Duration::from_secs(2),
+                    )),
             );
 
         let order = SagaDefinition::builder("order")

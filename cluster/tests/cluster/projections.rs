@@ -11,6 +11,7 @@ use greenroom::durable::{
     Change, CommandError, DurableConfig, DurableEntity, FeedItem, Projection, ProjectionRef,
 };
 use greenroom::prelude::*;
+use greenroom::resilience::Backoff;
 use greenroom::testkit::ClusterFault::Stop;
 use greenroom::testkit::Simulation;
 use greenroom::unstable::cluster::ClusterExt;
@@ -204,7 +205,7 @@ fn items_that_keep_timing_out_leave_a_handler_to_the_other_shards() {
             Ok(())
         };
 
-        let projection = Projection::at_least_once("audit", hang).timeout(ms(2_000));
+        let projection = Projection::at_least_once("audit", hang).attempt_timeout(ms(2_000));
         add_projection(sim, projection.concurrency(2)).await;
         join(node.book(1_000, [1]), node.book(1_001, [1])).await;
         sleep(ms(3_000)).await;
@@ -310,8 +311,11 @@ fn invalid_projection_is_refused_and_leaves_its_name_free() {
                 (idle("a/b"), "1 to 64"),
                 (idle("a").concurrency(0), "must not be 0"),
                 (idle("a").batch_size(0), "must not be 0"),
-                (idle("a").timeout(ms(0)), "must not be 0"),
-                (idle("a").retry_delays(ms(0)..=ms(1)), "must not be 0"),
+                (idle("a").attempt_timeout(ms(0)), "must not be 0"),
+                (
+                    idle("a").backoff(Backoff::exponential(ms(0)..=ms(1))),
+                    "`backoff` is invalid",
+                ),
                 (idle("audit"), "already runs it"),
             ] {
                 assert_error(cluster.project(projection).await, reason);

@@ -59,7 +59,7 @@ pub(crate) fn projection<E: DurableEntity>(jetstream: &Context, source: &str) ->
     let prefix = format!("{source}.{}", utf8_percent_encode(E::NAME, ESCAPED));
     let jetstream = jetstream.clone();
     let handler = move |item: FeedItem<E>| publish(jetstream, prefix, item);
-    Projection::at_least_once("nats", handler).timeout(PUBLISH_TIMEOUT)
+    Projection::at_least_once("nats", handler).attempt_timeout(PUBLISH_TIMEOUT)
 }
 
 /// Publishes `item`. After any error, the projection retries it with the same ID. That includes a

@@ -60,7 +60,7 @@ impl Chat {
     }
 
     /// Runs the tool that the last turn names, or else calls the model.
-    #[task(timeout = Duration::from_secs(300))]
+    #[task(attempt_timeout = Duration::from_secs(300))]
     async fn advance(&self, turns: Vec<Turn>, task: Task) -> Result<Turn, StepError> {
         self.agent.next_turn(turns, task.idempotency_key).await
     }

@@ -8,7 +8,6 @@ use crate::cache::DistributedCacheConfig;
 use crate::crdt::replicator::ReplicatorConfig;
 use crate::gossip::GossipConfig;
 use crate::raft::RaftConfig;
-use crate::saga::{SagaConfig, StepConfig};
 use crate::sharding::ShardingConfig;
 use crate::two_phase::TwoPhaseConfig;
 
@@ -64,20 +63,6 @@ values!(RaftConfig => RaftValues {
     election_timeout_max: Duration,
     max_command_size: u32,
     max_size_per_msg: usize,
-});
-
-values!(StepConfig => StepValues {
-    initial_backoff: Duration,
-    max_backoff: Duration,
-    attempt_timeout: Duration,
-});
-
-values!(SagaConfig => SagaValues {
-    deadline: Option<Duration>,
-    retention: Duration,
-    history_retention: Duration,
-    max_running: usize,
-    max_due_timers: usize,
 });
 
 values!(ShardingConfig => ShardingValues {

@@ -50,7 +50,6 @@ pub mod split_brain;
 mod test_support;
 pub mod two_phase;
 
-pub use backoff::exponential_backoff;
 pub use clocks::{Causality, ClockSkewError, HybridClock, HybridTime, LamportClock, VectorClock};
 pub use config_error::{ConfigError, ConfigErrorExt};
 pub use config_values::ConfigExt;

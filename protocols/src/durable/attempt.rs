@@ -95,9 +95,9 @@ impl TaskState {
 #[expect(missing_docs, reason = "the guide documents the arguments")]
 pub struct TaskKind {
     pub name: &'static str,
-    pub timeout: Duration,
+    pub attempt_timeout: Duration,
     pub backoff: Backoff,
-    pub attempts: Option<u32>,
+    pub max_attempts: Option<u32>,
     pub max_concurrent: Option<usize>,
     pub max_per_key: Option<usize>,
 }
@@ -109,9 +109,9 @@ impl TaskKind {
         let delays = Duration::from_millis(200)..=Duration::from_secs(60);
         Self {
             name,
-            timeout: Duration::from_secs(60),
+            attempt_timeout: Duration::from_secs(60),
             backoff: Backoff::exponential(delays).jitter(Jitter::Equal),
-            attempts: None,
+            max_attempts: None,
             max_concurrent: None,
             max_per_key: None,
         }
@@ -125,8 +125,8 @@ impl TaskKind {
     pub(super) fn validate(&self) -> Result<(), String> {
         let name = self.name;
         for (argument, is_zero) in [
-            ("timeout", self.timeout.is_zero()),
-            ("attempts", self.attempts == Some(0)),
+            ("attempt_timeout", self.attempt_timeout.is_zero()),
+            ("max_attempts", self.max_attempts == Some(0)),
             ("max_concurrent", self.max_concurrent == Some(0)),
             ("max_per_key", self.max_per_key == Some(0)),
         ] {

@@ -1,9 +1,9 @@
 //! [`DurableConfig`]: the settings of one entity type on one node.
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use greenroom_protocols_core::{ConfigError, ConfigErrorExt};
+use greenroom_resilience::{Backoff, Jitter};
 
 /// The settings of one durable entity type on one node. Nodes can differ.
 ///
@@ -16,7 +16,7 @@ use greenroom_protocols_core::{ConfigError, ConfigErrorExt};
 /// # use greenroom::durable::DurableConfig;
 /// let config = DurableConfig::default().request_retention(Duration::from_secs(3_600));
 /// ```
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 #[must_use]
 #[non_exhaustive]
 pub struct DurableConfig {
@@ -37,13 +37,14 @@ pub struct DurableConfig {
     pub(crate) max_backlog: usize,
     pub(crate) max_in_flight: usize,
     pub(crate) max_concurrent_recipients: usize,
-    pub(crate) delivery_timeout: Duration,
+    pub(crate) attempt_timeout: Duration,
     pub(crate) max_attempts: u32,
-    pub(crate) retry_delays: RangeInclusive<Duration>,
+    pub(crate) backoff: Backoff,
 }
 
 impl Default for DurableConfig {
     fn default() -> Self {
+        let delays = Duration::from_millis(150)..=Duration::from_secs(60);
         Self {
             passivate_after: Duration::from_secs(120),
             max_active: 100_000,
@@ -62,9 +63,9 @@ impl Default for DurableConfig {
             max_backlog: 500_000,
             max_in_flight: 32,
             max_concurrent_recipients: 1_024,
-            delivery_timeout: Duration::from_secs(30),
+            attempt_timeout: Duration::from_secs(30),
             max_attempts: 15,
-            retry_delays: Duration::from_millis(100)..=Duration::from_secs(60),
+            backoff: Backoff::exponential(delays).jitter(Jitter::Equal),
         }
     }
 }
@@ -129,7 +130,7 @@ impl DurableConfig {
 
     /// Sets the time after which the handler of a call is cancelled, so that its entity can
     /// continue. The call then fails, and nothing is stored. It is also the handler's deadline,
-    /// unless the caller's is earlier. Default: 30 s, like `delivery_timeout`.
+    /// unless the caller's is earlier. Default: 30 s, like `attempt_timeout`.
     pub const fn call_timeout(mut self, timeout: Duration) -> Self {
         self.call_timeout = timeout;
         self
@@ -203,8 +204,8 @@ impl DurableConfig {
 
     /// Sets the time after which the handler of one of this type's messages or timers is cancelled,
     /// which counts as a failure. It is also the handler's deadline. Default: 30 s.
-    pub const fn delivery_timeout(mut self, timeout: Duration) -> Self {
-        self.delivery_timeout = timeout;
+    pub const fn attempt_timeout(mut self, timeout: Duration) -> Self {
+        self.attempt_timeout = timeout;
         self
     }
 
@@ -218,11 +219,10 @@ impl DurableConfig {
         self
     }
 
-    /// Sets the first and the longest delay after a failure of a message. Each delay doubles the
-    /// previous one, and then varies at random by up to half in either direction, so that messages
-    /// that failed together are not retried together. Default: 100 ms to 1 min.
-    pub const fn retry_delays(mut self, delays: RangeInclusive<Duration>) -> Self {
-        self.retry_delays = delays;
+    /// Sets the delays between the attempts of a message. Default: exponential from 150 ms to
+    /// 1 min, with equal jitter, so that messages that failed together are not retried together.
+    pub const fn backoff(mut self, backoff: Backoff) -> Self {
+        self.backoff = backoff;
         self
     }
 
@@ -230,7 +230,7 @@ impl DurableConfig {
     ///
     /// # Errors
     ///
-    /// Returns the first setting that is zero but must not be.
+    /// Returns the first setting that is invalid.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let settings = [
             ("max_active", self.max_active == 0),
@@ -245,20 +245,15 @@ impl DurableConfig {
                 self.max_concurrent_recipients == 0,
             ),
             ("call_timeout", self.call_timeout.is_zero()),
-            ("delivery_timeout", self.delivery_timeout.is_zero()),
+            ("attempt_timeout", self.attempt_timeout.is_zero()),
             ("max_attempts", self.max_attempts == 0),
-            (
-                "retry_delays",
-                self.retry_delays
-                    .start()
-                    .min(self.retry_delays.end())
-                    .is_zero(),
-            ),
         ];
-        match settings.into_iter().find(|(_, is_zero)| *is_zero) {
-            Some((key, _)) => Err(ConfigError::new("entity", key, "must not be 0")),
-            None => Ok(()),
+        if let Some((key, _)) = settings.into_iter().find(|(_, is_zero)| *is_zero) {
+            return Err(ConfigError::new("entity", key, "must not be 0"));
         }
+
+        let backoff = self.backoff.validate();
+        backoff.map_err(|error| ConfigError::new("entity", "backoff", &error.to_string()))
     }
 }
 

@@ -10,6 +10,6 @@ pub use driver::{Driver, DriverMsg, Host, QueryFn};
 pub use greenroom::remote::WarningLimiter;
 pub use greenroom_protocols_core::HealthTracker;
 pub use retry::Retry;
-pub(crate) use retry::{delay_after, fraction};
+pub(crate) use retry::retry_delay;
 
 pub use crate::descriptors::are_descriptors_exhausted;

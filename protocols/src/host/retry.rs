@@ -3,8 +3,8 @@
 //! # Design
 //!
 //! Callers that fail together must not retry together, so all delays have jitter. A [`Retry`] waits
-//! for a recovery, so its jitter only shortens a delay, and never prolongs a failover. Attempts
-//! that are counted use [`delay_after`] instead, whose jitter leaves their mean total unchanged.
+//! for a recovery, so its jitter only shortens a delay, and never prolongs a failover. The
+//! attempts of tasks, messages, projections and saga steps are counted, and use [`retry_delay`].
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -13,6 +13,13 @@ use greenroom::System;
 use greenroom_machine::SeededRng;
 use greenroom_resilience::{Backoff, Jitter};
 use tokio::time::{Instant, Sleep, sleep};
+
+/// The longest delay that a receiver can ask for. It keeps the time of a retry within the range of
+/// every clock.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
+/// The most earlier delays from which decorrelated jitter derives the next one.
+const MAX_REPLAYED_DELAYS: u32 = 16;
 
 /// The state of one retry loop. Use [`run`](Self::run) to repeat a single operation, and
 /// [`wait`](Self::wait) or [`next_delay`](Self::next_delay) in a loop or an actor of your own.
@@ -157,22 +164,32 @@ impl Retry {
     }
 }
 
-/// Returns the delay after a number of `failures`, which is at least 1. Its mean doubles from the
-/// start of `delays` up to its end, and `random` moves it by up to half in either direction.
-pub(crate) fn delay_after(
+/// Returns the delay after a number of `failures`, with jitter from `random`.
+///
+/// It is at least `retry_after`, which the receiver has asked for, up to a year. That is extended
+/// by up to half, because a short backoff would hardly spread the retries after it.
+pub(crate) fn retry_delay(
+    backoff: &Backoff,
     failures: u32,
-    delays: RangeInclusive<Duration>,
+    retry_after: Duration,
     random: u64,
 ) -> Duration {
-    let backoff = Backoff::exponential(delays);
-    let attempt = failures.saturating_sub(1);
-    let spread = backoff.delay(attempt, None, fraction(random));
-    let mean = backoff.jitter(Jitter::None).delay(attempt, None, 0.0);
-    (mean / 2).saturating_add(spread)
+    let fraction = fraction(random);
+
+    // Only the number of failures is stored, but decorrelated jitter needs the previous delay.
+    let last = failures.saturating_sub(1);
+    let previous = (last.saturating_sub(MAX_REPLAYED_DELAYS)..last)
+        .fold(None, |previous, attempt| {
+            Some(backoff.delay(attempt, previous, fraction))
+        });
+    let delay = backoff.delay(last, previous, fraction);
+
+    let requested = retry_after.min(MAX_RETRY_AFTER);
+    delay.saturating_add(requested.mul_f64(1.0 + fraction / 2.0))
 }
 
 /// Maps a random number to the range from 0 to 1, inclusive.
-pub(crate) fn fraction(random: u64) -> f64 {
+fn fraction(random: u64) -> f64 {
     f64::from(random as u32) / f64::from(u32::MAX)
 }
 
@@ -208,15 +225,27 @@ mod tests {
     }
 
     #[test]
-    fn counted_delays_spread_around_their_mean_also_at_the_maximum() {
-        for (failures, shortest, longest) in [(1, 50, 150), (2, 100, 300), (u32::MAX, 500, 1_500)] {
-            let delays =
-                [0, u64::MAX].map(|random| delay_after(failures, MS * 100..=MS * 1_000, random));
-            assert_eq!(delays, [MS * shortest, MS * longest]);
+    fn counted_delays_follow_the_backoff_and_are_never_shorter_than_the_receiver_asks() {
+        let equal = Backoff::exponential(MS * 100..=MS * 1_000).jitter(Jitter::Equal);
+        let decorrelated = equal.clone().jitter(Jitter::Decorrelated);
+        let year = MAX_RETRY_AFTER;
+        for (backoff, failures, retry_after, shortest, longest) in [
+            (&equal, 1, Duration::ZERO, MS * 50, MS * 100),
+            (&equal, 2, Duration::ZERO, MS * 100, MS * 200),
+            (&equal, u32::MAX, Duration::ZERO, MS * 500, MS * 1_000),
+            (&equal, 1, MS * 1_000, MS * 1_050, MS * 1_600),
+            (
+                &equal,
+                1,
+                Duration::MAX,
+                year + MS * 50,
+                year * 3 / 2 + MS * 100,
+            ),
+            (&decorrelated, 2, Duration::ZERO, MS * 100, MS * 900),
+        ] {
+            let delay = |random| retry_delay(backoff, failures, retry_after, random);
+            assert_eq!([0, u64::MAX].map(delay), [shortest, longest]);
         }
-
-        let endless = Duration::MAX..=Duration::MAX;
-        assert_eq!(delay_after(1, endless, u64::MAX), Duration::MAX);
     }
 
     #[tokio::test(start_paused = true)]

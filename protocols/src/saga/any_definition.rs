@@ -7,10 +7,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use greenroom::codec::{self, CodecError};
 use greenroom::panic::catch_panic;
-use greenroom_protocols_core::saga::{SagaConfig, SagaPlan, StepGraph};
+use greenroom_protocols_core::saga::{SagaPlan, StepGraph};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::config::{SagaConfig, StepConfig};
 use super::definition::{Definition, StepFn, StepHandlers, WaitFn};
 use super::input::{AnyInput, SagaInput};
 use super::step_context::StepOutput;
@@ -30,6 +31,7 @@ pub(crate) struct AnyDefinition {
     pub(crate) fingerprint: u32,
     pub(crate) plan: Arc<SagaPlan>,
     pub(crate) config: SagaConfig,
+    pub(crate) step_configs: Vec<StepConfig>,
     pub(crate) version: u32,
     pub(crate) steps: Vec<StepHandlers<AnyInput>>,
     pub(super) decode: Box<DecodeFn>,
@@ -43,6 +45,19 @@ impl AnyDefinition {
             fingerprint: self.fingerprint,
             label: format!("{}({steps})", self.graph.name()),
         }
+    }
+
+    /// Returns an error that names the first step whose backoff is invalid.
+    pub(crate) fn validate(&self) -> Result<(), String> {
+        for (name, config) in self.names.iter().zip(&self.step_configs) {
+            if let Err(error) = config.backoff.validate() {
+                return Err(format!(
+                    "`backoff` of the step {name:?} is invalid: {error}"
+                ));
+            }
+        }
+
+        Ok(())
     }
 
     pub(crate) fn decode_input(&self, saga: &str, record: &[u8]) -> Result<SagaInput, CodecError> {
@@ -128,10 +143,11 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Definition<I> {
         }
         AnyDefinition {
             fingerprint,
+            plan: Arc::new(self.parts.config.plan(&self.graph, &self.step_configs)),
             graph: self.graph,
             names: self.declared.steps().map(str::to_owned).collect(),
-            plan: Arc::new(self.plan),
             config: self.parts.config,
+            step_configs: self.step_configs,
             version,
             steps,
             decode: Box::new(move |saga, record| SagaInput::decode(saga, record, version, migrate)),

@@ -19,13 +19,13 @@ use futures::future::BoxFuture;
 use greenroom::codec::reflection::StoredType;
 use greenroom::codec::{self, CodecError, Stored};
 use greenroom_protocols_core::saga::{
-    IdempotencyKey, SagaConfig, SagaPlan, StepConfig, StepGraph, StepGraphBuilder, StepGraphError,
-    StepKind,
+    IdempotencyKey, StepGraph, StepGraphBuilder, StepGraphError, StepKind,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::StepError;
+use super::config::{SagaConfig, StepConfig};
 use super::input::MigrateFn;
 use super::step_context::StepContext;
 use crate::durable::MigrateReply;
@@ -148,7 +148,8 @@ pub(super) struct Definition<I> {
     pub(super) graph: Arc<StepGraph>,
     /// The same steps under the names that the code uses.
     pub(super) declared: StepGraph,
-    pub(super) plan: SagaPlan,
+    /// The settings of each step.
+    pub(super) step_configs: Vec<StepConfig>,
     pub(super) parts: Parts<I>,
     /// Earlier definitions that unfinished sagas may still use.
     pub(super) previous_versions: Vec<Self>,
@@ -610,17 +611,17 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     pub fn build(self) -> Result<SagaDefinition<I, O>, StepGraphError> {
         let (declared, parts) = (self.graph.build()?, self.parts);
         let graph = Arc::new(rename_steps(&declared, &parts.stored_names)?);
-        let mut plan = SagaPlan::new(Arc::clone(&graph), &parts.config);
+        let mut step_configs = vec![parts.config.steps.clone(); parts.steps.len()];
         for (name, config) in &parts.step_configs {
             let mut steps = declared.describe();
             let step = steps.position(|(other, kind, _)| other == name && !kind.is_wait());
             let step = step.ok_or_else(|| StepGraphError::UnusedConfig(name.clone()))?;
-            plan.set_config(step, config.clone());
+            step_configs[step] = config.clone();
         }
         let inner = Definition {
             graph,
             declared,
-            plan,
+            step_configs,
             parts,
             previous_versions: Vec::new(),
         };

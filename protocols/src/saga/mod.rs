@@ -6,6 +6,7 @@
 mod admission;
 mod any_definition;
 mod choreography;
+mod config;
 mod definition;
 mod entity_step;
 mod error;
@@ -27,12 +28,13 @@ pub use choreography::{Choreography, ChoreographyExt};
 pub(crate) use choreography::{
     STEP_TYPE_PREFIX, is_shared_by_choreographies, visit_choreographies,
 };
+pub use config::{SagaConfig, StepConfig};
 pub use definition::{SagaDefinition, SagaDefinitionBuilder, SagaSignal, WaitTime};
 pub use error::{Aborted, SagaError};
 #[doc(inline)]
 pub use greenroom_protocols_core::saga::{
-    IdempotencyKey, IdempotencyTable, LockConflict, ReceiverError, SagaConfig, SagaOutcome,
-    SemanticLocks, StepConfig, StepGraphError,
+    IdempotencyKey, IdempotencyTable, LockConflict, ReceiverError, SagaOutcome, SemanticLocks,
+    StepGraphError,
 };
 pub use handle::{AnySagas, Sagas, SagasExt};
 pub(crate) use hosted::visit_sagas;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom::codec::CodecError;
-use greenroom_protocols_core::saga::{AbortCause, SagaLogRecord, SagaPlan, StepGraph, StepKind};
+use greenroom_protocols_core::saga::{AbortCause, SagaLogRecord, StepGraph, StepKind};
 use serde::{Deserialize, Serialize};
 
 use super::any_definition::AnyDefinition;
@@ -55,7 +55,7 @@ impl StandIn {
         known: &[Arc<AnyDefinition>],
     ) -> Self {
         let (graph, config) = (Arc::new(stored.graph.clone()), known[0].config.clone());
-        let mut plan = SagaPlan::new(Arc::clone(&graph), &config);
+        let mut step_configs = vec![config.steps.clone(); graph.steps().count()];
         let (mut steps, mut names, mut has_compensation) = (Vec::new(), Vec::new(), Vec::new());
         for (step, (mut name, kind, _)) in graph.describe().enumerate() {
             let found = known
@@ -64,16 +64,19 @@ impl StandIn {
             let mut handlers = StepHandlers::unsupported();
             handlers.signal = Some(Box::new(|earlier, value| Ok(earlier == Some(value))));
             if let Some((definition, other)) = found {
-                plan.set_config(step, definition.plan.config(other).clone());
+                step_configs[step] = definition.step_configs[other].clone();
                 (handlers, name) = (borrow_handlers(definition, other), &definition.names[other]);
             }
             if !matches!(kind, StepKind::Signal | StepKind::OptionalSignal) {
                 handlers.signal = None;
             }
-            plan.set_wait(step, ENDLESS_WAIT);
             steps.push(handlers);
             names.push(name.to_owned());
             has_compensation.push(found.is_some() && kind == StepKind::Compensatable);
+        }
+        let mut plan = config.plan(&graph, &step_configs);
+        for step in 0..steps.len() {
+            plan.set_wait(step, ENDLESS_WAIT);
         }
         let unused = || CodecError::new("only the current definition decodes inputs");
         let definition = Arc::new(AnyDefinition {
@@ -82,6 +85,7 @@ impl StandIn {
             fingerprint,
             plan: Arc::new(plan),
             config,
+            step_configs,
             version: known[0].version,
             steps,
             decode: Box::new(move |_, _| Err(unused())),

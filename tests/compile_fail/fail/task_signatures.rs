@@ -13,7 +13,7 @@ impl Invoice {
         Ok(0)
     }
 
-    #[task(attempts = 3, attempts = 4)]
+    #[task(max_attempts = 3, max_attempts = 4)]
     async fn repeated_argument(&self) -> Result<u64, StepError> {
         Ok(0)
     }
@@ -23,7 +23,7 @@ impl Invoice {
         Ok(0)
     }
 
-    #[task(timeout = "5s")]
+    #[task(attempt_timeout = "5s")]
     async fn text_as_timeout(&self) -> Result<u64, StepError> {
         Ok(0)
     }

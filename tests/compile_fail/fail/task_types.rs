@@ -8,7 +8,7 @@ struct Invoice;
 
 #[entity(name = "invoices", state = u64)]
 impl Invoice {
-    #[task(timeout = 5 * 60)]
+    #[task(attempt_timeout = 5 * 60)]
     async fn charge(&self, cents: u64) -> Result<String, StepError> {
         Ok(String::new())
     }

@@ -14,6 +14,7 @@ use async_nats::{Message, Subscriber};
 use futures::StreamExt;
 use greenroom::durable::{ProjectionAction, ProjectionRef};
 use greenroom::prelude::*;
+use greenroom::resilience::Backoff;
 use greenroom_support::programs;
 use serde::Deserialize;
 use tempfile::TempDir;
@@ -67,7 +68,8 @@ impl Bank {
         let accounts = cluster.durable(|_| Account).await?;
 
         let delays = Duration::from_millis(20)..=Duration::from_millis(200);
-        let projection = publisher::projection::<Account>(jetstream, SOURCE).retry_delays(delays);
+        let projection = publisher::projection::<Account>(jetstream, SOURCE)
+            .backoff(Backoff::exponential(delays));
         let projection = cluster.project(projection).await?;
         Ok(Self {
             cluster,

@@ -12,6 +12,7 @@ use greenroom::Failure;
 use greenroom::cluster::{Cluster, ClusterBuilder, ClusterError};
 use greenroom::durable::{CommandError, DurableConfig, EntityRef, Schedule};
 use greenroom::prelude::*;
+use greenroom::resilience::Backoff;
 use greenroom::saga::{SagaDefinition, SagaName};
 use greenroom::testkit::ClusterFault::{Crash, Stop};
 use greenroom::testkit::{SimulatedCluster, Simulation};
@@ -290,7 +291,7 @@ impl Member {
 fn quick() -> DurableConfig {
     DurableConfig::default()
         .max_attempts(3)
-        .retry_delays(ms(10)..=ms(20))
+        .backoff(Backoff::exponential(ms(10)..=ms(20)))
 }
 
 fn peers(nodes: usize, config: DurableConfig) -> Simulation<Member> {
@@ -340,7 +341,7 @@ async fn parked(sim: &Sim, count: usize) -> Vec<ParkedMessage> {
 #[test]
 fn slow_recipient_handles_each_message_of_a_burst_once_and_catches_up() {
     // The burst takes longer than the timeout, so a sender that queued all of it would repeat it.
-    let config = quick().delivery_timeout(ms(500));
+    let config = quick().attempt_timeout(ms(500));
     peers(1, config).run(0..1, async |sim| {
         let node = begin(sim).await;
         node.world.lock().work = ms(20);
@@ -520,14 +521,14 @@ fn full_backlog_refuses_only_the_channel_or_sender_that_has_filled_it() {
 
 #[test]
 fn message_whose_handler_hangs_is_parked_and_lets_other_senders_through() {
-    let config = quick().delivery_timeout(ms(500));
+    let config = quick().attempt_timeout(ms(500));
     peers(1, config).run(0..1, async |sim| {
         let node = begin(sim).await;
         node.world.lock().work = MINUTE;
         node.publish(1, &[9]).await;
 
         let message = parked(sim, 1).await.remove(0);
-        assert!(message.error.contains("delivery_timeout"), "{message:?}");
+        assert!(message.error.contains("attempt_timeout"), "{message:?}");
         assert_eq!(node.world.lock().runs, [1; 3]);
 
         node.world.lock().work = Duration::ZERO;
@@ -733,9 +734,9 @@ async fn check_ticks(sim: &Sim, key: u32, earlier: usize) {
 #[test]
 fn durable_entities_lose_repeat_and_reorder_nothing_under_random_faults() {
     let config = DurableConfig::default()
-        .delivery_timeout(ms(2_000))
+        .attempt_timeout(ms(2_000))
         .max_attempts(8)
-        .retry_delays(ms(50)..=ms(1_000));
+        .backoff(Backoff::exponential(ms(50)..=ms(1_000)));
 
     peers(3, config).run(0..2, async |sim| {
         let node = begin(sim).await;

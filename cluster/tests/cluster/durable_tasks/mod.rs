@@ -101,7 +101,7 @@ impl Worker {
         }
     }
 
-    #[task(timeout = 2 * SECOND, attempts = 3, backoff = TASK_BACKOFF)]
+    #[task(attempt_timeout = 2 * SECOND, max_attempts = 3, backoff = TASK_BACKOFF)]
     async fn work(&self, text: String, task: Task) -> Result<String, StepError> {
         self.note(&task.name, &task.idempotency_key);
         match &*text {
@@ -181,8 +181,7 @@ async fn setup(cluster: Cluster, worker: Worker) -> Result<App, Failure> {
     };
 
     let steps = StepConfig::default()
-        .initial_backoff(BACKOFF)
-        .max_backoff(BACKOFF)
+        .backoff(Backoff::constant(BACKOFF))
         .max_attempts(3);
 
     let order = SagaDefinition::builder("order")
@@ -194,7 +193,7 @@ async fn setup(cluster: Cluster, worker: Worker) -> Result<App, Failure> {
 
     let config = DurableConfig::default()
         .max_attempts(3)
-        .retry_delays(BACKOFF..=BACKOFF)
+        .backoff(Backoff::constant(BACKOFF))
         .max_running_tasks(8)
         .max_task_keys(5);
 

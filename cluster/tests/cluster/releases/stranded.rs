@@ -74,7 +74,7 @@ release!(
     marked,
     "carts",
     lapse(stored_as = "expire"),
-    bill(attempts = 9, stored_as = "charge"),
+    bill(max_attempts = 9, stored_as = "charge"),
     finish(stored_as = "on_end")
 );
 

@@ -7,14 +7,17 @@ use std::time::Duration;
 use greenroom_machine::{Machine, Timers};
 use serde::{Deserialize, Serialize};
 
-use super::config::SagaPlan;
 use super::output::{AbortCause, Output, OutputQueue, SagaLogRecord, SagaOutcome};
+use super::plan::SagaPlan;
 use super::step_graph::StepKind;
 use super::step_state::{StepOutcome, StepState};
 
 /// How long the completion of a step that enables no other step waits to share a write with that of
 /// a concurrent step. If it is lost, the step is retried, as after any crash before its write.
 const MAX_WRITE_DELAY: Duration = Duration::from_millis(100);
+
+/// The delay before a retry, unless the driver [replaces](Input::DelayRetry) it.
+const DEFAULT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// An input to [`Saga`]. Steps are identified by their index in the
 /// [`StepGraph`](super::StepGraph).
@@ -24,16 +27,13 @@ pub enum Input<R> {
     StepFinished(usize, StepOutcome<R>),
     /// An attempt to compensate the step succeeded (`true`) or failed (`false`).
     CompensationFinished(usize, bool),
-    /// Follows the input for a failed attempt, and replaces the mean backoff before the next one
-    /// with a [random delay](super::StepConfig::retry_delay). Ignored unless the step waits for a
-    /// retry.
+    /// Follows the input for a failed attempt, and sets the time until the next one, which is
+    /// otherwise 100 ms. Ignored unless the step waits for a [retry](Saga::retry).
     DelayRetry {
         /// The step whose attempt has failed.
         step: usize,
-        /// The delay that the receiver has asked for, or zero.
-        retry_after: Duration,
-        /// A uniformly distributed number.
-        random: u64,
+        /// The time from now until the next attempt.
+        delay: Duration,
     },
     /// The write with this sequence number is durable.
     Persisted(u64),
@@ -78,6 +78,14 @@ pub struct StepRetry {
     phase: RetryPhase,
     attempts: u32,
     at: Duration,
+}
+
+impl StepRetry {
+    /// Returns the number of attempts that have failed.
+    #[must_use]
+    pub const fn attempts(&self) -> u32 {
+        self.attempts
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -367,21 +375,14 @@ impl<R: Clone> Saga<R> {
         }
     }
 
-    fn schedule_retry(&mut self, now: Duration, step: usize, attempts: u32) {
-        let backoff = self.plan.config(step).backoff(attempts);
-        self.timers
-            .set(Timer::Retry(step), now.saturating_add(backoff));
+    fn schedule_retry(&mut self, now: Duration, step: usize) {
+        let retry_at = now.saturating_add(DEFAULT_RETRY_DELAY);
+        self.timers.set(Timer::Retry(step), retry_at);
     }
 
-    fn delay_retry(&mut self, now: Duration, step: usize, retry_after: Duration, random: u64) {
-        use StepState::{Compensating, Executing, Resolving};
-
-        if let Some(Executing(attempts) | Resolving(attempts) | Compensating(attempts)) =
-            self.steps.get(step)
-            && self.timers.get(&Timer::Retry(step)).is_some()
-        {
-            let config = self.plan.config(step);
-            let retry_at = now.saturating_add(config.retry_delay(*attempts, retry_after, random));
+    fn delay_retry(&mut self, now: Duration, step: usize, delay: Duration) {
+        if self.retry(step).is_some() {
+            let retry_at = now.saturating_add(delay);
             self.timers.set(Timer::Retry(step), retry_at);
         }
     }
@@ -524,7 +525,7 @@ impl<R: Clone> Saga<R> {
             _ => return,
         };
 
-        let is_exhausted = attempts >= self.plan.config(step).max_attempts;
+        let is_exhausted = attempts >= self.plan.limits(step).max_attempts;
         match (outcome, self.kind(step)) {
             (StepOutcome::Completed(result), _) => {
                 let record = SagaLogRecord::StepCompleted(step, result);
@@ -542,7 +543,7 @@ impl<R: Clone> Saga<R> {
                 self.set_state(step, StepState::Resolving(0));
                 self.attempt(step);
             }
-            _ => self.schedule_retry(now, step, attempts),
+            _ => self.schedule_retry(now, step),
         }
 
         self.advance(now);
@@ -563,12 +564,12 @@ impl<R: Clone> Saga<R> {
         if succeeded {
             self.record(SagaLogRecord::StepCompensated(step));
             self.advance(now);
-        } else if attempts >= self.plan.config(step).max_compensation_attempts {
+        } else if attempts >= self.plan.limits(step).max_compensation_attempts {
             self.steps[step] = StepState::Stuck;
             self.outputs
                 .emit_after_persist(Output::CompensationStuck(step));
         } else {
-            self.schedule_retry(now, step, attempts);
+            self.schedule_retry(now, step);
         }
     }
 
@@ -609,11 +610,7 @@ impl<R: Clone> Machine for Saga<R> {
             Input::CompensationFinished(step, succeeded) => {
                 self.handle_compensation_finished(now, step, succeeded)
             }
-            Input::DelayRetry {
-                step,
-                retry_after,
-                random,
-            } => self.delay_retry(now, step, retry_after, random),
+            Input::DelayRetry { step, delay } => self.delay_retry(now, step, delay),
             Input::Persisted(seq) => self.outputs.handle_persisted(seq),
             Input::Cancel => self.abort(now, AbortCause::Cancelled),
             Input::Signal(step, value) => {

@@ -14,18 +14,18 @@
 //! recipients in each partition have a [`Backlog`] of their own.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom_machine::SeededRng;
+use greenroom_resilience::{Backoff, Jitter};
 
 use crate::durable::config::DurableConfig;
 use crate::durable::partitions::Partitions;
 use crate::durable::shard::queue::{Pending, Route};
 use crate::durable::store::records::{Address, Destination, Position};
 use crate::durable::wire::{Receipt, Refusal};
-use crate::host::delay_after;
+use crate::host::retry_delay;
 
 /// The size of the bodies that are kept in memory. Others are read again when they are sent.
 const CACHE_SIZE: usize = 32 << 20;
@@ -33,13 +33,15 @@ const CACHE_SIZE: usize = 32 << 20;
 /// The size at which a batch ends, which is well below the limit of a remote message.
 const BATCH_SIZE: usize = 256 << 10;
 
-/// The first and the longest mean delay before a recipient that was unavailable is tried again.
-/// With the jitter, a recovery is noticed within 2 s.
-const UNAVAILABLE_DELAYS: RangeInclusive<Duration> =
-    Duration::from_millis(10)..=Duration::from_millis(1_300);
+/// The delays before a recipient that was unavailable is tried again. A recovery is noticed within
+/// 2 s.
+const UNAVAILABLE_BACKOFF: Backoff =
+    Backoff::exponential(Duration::from_millis(15)..=Duration::from_millis(1_900))
+        .jitter(Jitter::Equal);
 
-/// The mean delay of a channel whose recipient is at its own backlog limit.
-const OVERLOAD_DELAY: Duration = Duration::from_millis(500);
+/// The delay of a channel whose recipient is at its own backlog limit. Its mean is 500 ms.
+const OVERLOAD_BACKOFF: Backoff =
+    Backoff::constant(Duration::from_millis(667)).jitter(Jitter::Equal);
 
 /// The number of such delays in a row that count as one failure. Entities that wait for room in
 /// each other's backlogs would otherwise wait forever.
@@ -507,7 +509,12 @@ impl MessageDispatcher {
             .for_each(|(turn, _)| link.waiting.push_front(turn));
         if is_unavailable {
             link.outages = link.outages.saturating_add(1);
-            let delay = delay_after(link.outages, UNAVAILABLE_DELAYS, self.jitter.next_u64());
+            let delay = retry_delay(
+                &UNAVAILABLE_BACKOFF,
+                link.outages,
+                Duration::ZERO,
+                self.jitter.next_u64(),
+            );
             self.delay(now.saturating_add(delay), Ready::Link(batch.link));
         } else if link.waiting.is_empty() {
             self.links.remove(&batch.link);
@@ -555,8 +562,13 @@ impl MessageDispatcher {
             (Some(Refusal::Failed(error)), Some(message)) => {
                 channel.failures += 1;
                 channel.is_parked = channel.failures >= self.config.max_attempts;
-                let delays = self.config.retry_delays.clone();
-                let delay = delay_after(channel.failures, delays, self.jitter.next_u64());
+                let random = self.jitter.next_u64();
+                let delay = retry_delay(
+                    &self.config.backoff,
+                    channel.failures,
+                    Duration::ZERO,
+                    random,
+                );
                 effects.push(Effect::Failed {
                     route: Arc::clone(&turn.route),
                     message,
@@ -580,7 +592,9 @@ impl MessageDispatcher {
                 effects.push(Effect::Duplicate(Arc::clone(&turn.route), message));
                 return self.make_ready(Ready::Channel(turn));
             }
-            (Some(_), _) => delay_after(1, OVERLOAD_DELAY..=OVERLOAD_DELAY, self.jitter.next_u64()),
+            (Some(_), _) => {
+                retry_delay(&OVERLOAD_BACKOFF, 1, Duration::ZERO, self.jitter.next_u64())
+            }
             (None, _) => return self.make_ready(Ready::Channel(turn)),
         };
         self.delay(now.saturating_add(delay), Ready::Channel(turn));

@@ -27,7 +27,7 @@ const QUIET_ATTEMPTS: u32 = 5;
 /// The same for a recipient that is unavailable. Its attempts are more frequent.
 const QUIET_OUTAGES: u32 = 10;
 
-/// How many times `delivery_timeout` the sender waits for receipts. The recipient may first have to
+/// How many times `attempt_timeout` the sender waits for receipts. The recipient may first have to
 /// time out the handlers of other nodes, and only a receipt counts as a failure.
 const PATIENCE: u32 = 4;
 
@@ -86,7 +86,10 @@ impl HostedType {
         state.dispatcher.insert(route, pending, is_parked);
         if let Some((route, retry)) = retry {
             // The clock that has set the time may have been wrong.
-            let longest = self.config.retry_delays.end().saturating_mul(2);
+            let longest = self
+                .config
+                .backoff
+                .delay(u32::MAX, Some(Duration::MAX), 1.0);
             let delay =
                 Duration::from_millis(retry.due.saturating_sub(self.wall_time())).min(longest);
             state.dispatcher.restore_failures(
@@ -98,7 +101,7 @@ impl HostedType {
     }
 
     const fn receipt_timeout(&self) -> Duration {
-        self.config.delivery_timeout.saturating_mul(PATIENCE)
+        self.config.attempt_timeout.saturating_mul(PATIENCE)
     }
 
     async fn send(&self, mut batch: DeliveryBatch, timer_owner: Option<Owner>) -> Sent {
@@ -167,7 +170,7 @@ impl HostedType {
                 let delivery = Box::new(Delivery {
                     sender_type: Arc::clone(&self.name),
                     channels,
-                    timeout: millis(self.config.delivery_timeout).max(1),
+                    timeout: millis(self.config.attempt_timeout).max(1),
                     timer_owner,
                 });
                 let request = |reply| Request::Deliver(delivery, reply);

@@ -235,7 +235,7 @@ impl Activation {
         let (limit, setting) = match origin {
             Origin::Call { .. } => (link.host.config.call_timeout, "call_timeout"),
             Origin::Message { timeout, .. } | Origin::Timer { timeout, .. } => {
-                (timeout, "delivery_timeout")
+                (timeout, "attempt_timeout")
             }
         };
         scope.link = Some(link);

@@ -74,7 +74,7 @@ impl EntityActor {
         let Some(mut body) = task.outcome(&self.host.name, result.clone()) else {
             return self.commit_records(consume);
         };
-        let limit = self.host.config.delivery_timeout;
+        let limit = self.host.config.attempt_timeout;
         if self.activation.is_some() && self.try_outcome(&body, limit, consume).await? {
             return Ok(());
         }

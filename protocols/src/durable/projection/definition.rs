@@ -3,13 +3,13 @@
 use std::any::TypeId;
 use std::fmt;
 use std::marker::PhantomData;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures::future::BoxFuture;
 use greenroom::codec::{self, CodecError};
 use greenroom::{ActorResult, Failure, SpawnError};
+use greenroom_resilience::{Backoff, Jitter};
 
 use super::control::ProjectionRef;
 use super::outbox::{Outbox, SendHandler};
@@ -41,8 +41,8 @@ pub(super) struct Definition {
     pub(super) mode: Mode,
     pub(super) concurrency: usize,
     pub(super) batch_size: usize,
-    pub(super) timeout: Duration,
-    pub(super) retry_delays: RangeInclusive<Duration>,
+    pub(super) attempt_timeout: Duration,
+    pub(super) backoff: Backoff,
     pub(super) starts_at_oldest: bool,
 }
 
@@ -184,8 +184,9 @@ impl<E: DurableEntity> Projection<E> {
             mode,
             concurrency,
             batch_size: 256,
-            timeout: Duration::from_secs(30),
-            retry_delays: Duration::from_millis(100)..=Duration::from_secs(10),
+            attempt_timeout: Duration::from_secs(30),
+            backoff: Backoff::exponential(Duration::from_millis(150)..=Duration::from_secs(10))
+                .jitter(Jitter::Equal),
             starts_at_oldest: false,
         };
         Self {
@@ -220,15 +221,15 @@ impl<E: DurableEntity> Projection<E> {
     }
 
     /// Sets the time after which a handler is cancelled and counts as failed. Default: 30 s.
-    pub const fn timeout(mut self, timeout: Duration) -> Self {
-        self.definition.timeout = timeout;
+    pub const fn attempt_timeout(mut self, timeout: Duration) -> Self {
+        self.definition.attempt_timeout = timeout;
         self
     }
 
-    /// Sets the first and the longest delay after a failure. Each delay doubles the previous one,
-    /// and then varies at random by up to half in either direction. Default: 100 ms to 10 s.
-    pub const fn retry_delays(mut self, delays: RangeInclusive<Duration>) -> Self {
-        self.definition.retry_delays = delays;
+    /// Sets the delays between the attempts to handle an event. Default: exponential from 150 ms to
+    /// 10 s, with equal jitter.
+    pub const fn backoff(mut self, backoff: Backoff) -> Self {
+        self.definition.backoff = backoff;
         self
     }
 
@@ -245,16 +246,12 @@ impl<E: DurableEntity> Projection<E> {
 impl Definition {
     fn problem(&self) -> Option<&'static str> {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
-        let delays = [
-            *self.retry_delays.start(),
-            *self.retry_delays.end(),
-            self.timeout,
-        ];
         if !(1..=MAX_NAME_LEN).contains(&self.name.len()) || !self.name.chars().all(is_allowed) {
             Some("use a name of 1 to 64 ASCII letters, digits, hyphens, dots or underscores")
-        } else if self.concurrency == 0 || self.batch_size == 0 || delays.contains(&Duration::ZERO)
-        {
-            Some("`concurrency`, `batch_size`, `timeout` and `retry_delays` must not be 0")
+        } else if self.concurrency == 0 || self.batch_size == 0 || self.attempt_timeout.is_zero() {
+            Some("`concurrency`, `batch_size` and `attempt_timeout` must not be 0")
+        } else if self.backoff.validate().is_err() {
+            Some("`backoff` is invalid; `Backoff::validate` says why")
         } else {
             None
         }

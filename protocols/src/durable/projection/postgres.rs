@@ -254,7 +254,7 @@ impl Database {
             let size = definition.concurrency.saturating_mul(partitions);
             let mut pool = PostgresPool::open(&self.postgres, size, LOCK_TIMEOUT).await?;
             // The limit releases the locks of a frozen node, but a handler may wait as long.
-            let idle = (definition.timeout.as_millis() + 1_000).min(i32::MAX as u128);
+            let idle = (definition.attempt_timeout.as_millis() + 1_000).min(i32::MAX as u128);
             pool.on_begin(&format!(
                 "SET LOCAL idle_in_transaction_session_timeout = {idle}"
             ));
@@ -349,7 +349,7 @@ async fn within<T>(
     definition: &Definition,
     call: impl Future<Output = Result<T, PostgresError>>,
 ) -> Result<T, PostgresError> {
-    let limit = definition.timeout;
+    let limit = definition.attempt_timeout;
     let late = |_| PostgresError::Unavailable(format!("no response within {limit:?}"));
     timeout(limit, call).await.map_err(late)?
 }

@@ -30,7 +30,7 @@ use crate::durable::shard::feed::{Content, Feed, Item, MAX_PAGE_SIZE};
 use crate::durable::shard::state::{AwaitedWrite, Ownership, Shard};
 use crate::durable::store::provenance::ImportedCursor;
 use crate::durable::wire::Refusal;
-use crate::host::delay_after;
+use crate::host::retry_delay;
 
 /// The most shards in one transaction.
 #[cfg(feature = "postgres")]
@@ -246,7 +246,7 @@ impl HostedType {
                 stopped => return part.error = stopped.err(),
             }
             if item.content != Content::Absent
-                && let Err(error) = call(handler, argument, item, definition.timeout).await
+                && let Err(error) = call(handler, argument, item, definition.attempt_timeout).await
             {
                 return part.error = Some(self.item_failed(item, error));
             }
@@ -353,7 +353,8 @@ impl HostedType {
                     cursor.failures.saturating_add(1)
                 };
                 let random = self.runtime.system().random();
-                let delay = delay_after(cursor.failures, definition.retry_delays.clone(), random);
+                let delay =
+                    retry_delay(&definition.backoff, cursor.failures, Duration::ZERO, random);
                 cursor.retry_at = self.uptime().saturating_add(delay);
                 // The entities report an outage of their store or a lost lease.
                 if let Refusal::Failed(text) = error {

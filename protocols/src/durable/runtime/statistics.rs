@@ -112,7 +112,7 @@ impl HostedType {
         };
         for (handler, count) in &state.counters.timeouts {
             let timeouts = samples! {
-                /// Handlers that were cancelled at `call_timeout` or `delivery_timeout`.
+                /// Handlers that were cancelled at `call_timeout` or `attempt_timeout`.
                 "greenroom_entity_handler_timeouts_total" => *count,
             };
             let label = || Some(("handler".into(), (*handler).into()));

@@ -29,16 +29,13 @@ use crate::durable::store::task_records::{Callback, StoredTask, TaskKey, TaskSum
 use crate::durable::wire::{
     AttemptEnd, DEFAULT_TIMEOUT, Refusal, Request, Sequel, TARGET, shorten,
 };
-use crate::host::{Retry, fraction};
+use crate::host::{Retry, retry_delay};
 
 /// The fewest and the most records in a page while the lanes of a shard are sought.
 const PAGE_LENS: [usize; 2] = [2, 256];
 
 /// The delay of a task whose arguments this release cannot decode.
 const UNDECODABLE_DELAY: Duration = Duration::from_secs(10);
-
-/// The longest delay that a service can ask for.
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// The number of failed attempts from which a task is logged.
 const QUIET_ATTEMPTS: u32 = 5;
@@ -236,7 +233,7 @@ impl HostedType {
             sequel,
         });
         let mut retry = Retry::new(RETRY_DELAYS, self.runtime.system());
-        let patience = self.config.delivery_timeout.saturating_add(DEFAULT_TIMEOUT);
+        let patience = self.config.attempt_timeout.saturating_add(DEFAULT_TIMEOUT);
         while self.state.lock().tasks.is_open(ownership) {
             let request = |reply| Request::EndAttempt(Arc::clone(&end), reply);
             let Err(unanswered) = self
@@ -281,9 +278,12 @@ impl HostedType {
             span.in_scope(|| call.as_mut().poll(cx))
                 .map_err(Setback::Failed)
         });
-        let limit = kind.timeout;
-        let late =
-            |_| StepError::Unknown(format!("the attempt has exceeded `timeout` ({limit:?})"));
+        let limit = kind.attempt_timeout;
+        let late = |_| {
+            StepError::Unknown(format!(
+                "the attempt has exceeded `attempt_timeout` ({limit:?})"
+            ))
+        };
         timeout(limit, Deadline::after(limit).scope(call))
             .await
             .map_err(late)
@@ -328,17 +328,20 @@ impl HostedType {
                 return Sequel::End(Err(TaskError::Refused(shorten(reason))));
             }
             Setback::Failed(error) => {
-                let random = fraction(self.runtime.system().random());
-                let backoff = kind.backoff.delay(summary.attempts, task.delay, random);
                 summary.attempts = summary.attempts.saturating_add(1);
-                if kind.attempts.is_some_and(|max| summary.attempts >= max) {
+                if kind.max_attempts.is_some_and(|max| summary.attempts >= max) {
                     return Sequel::End(Err(TaskError::Exhausted(shorten(
                         error.text().to_owned(),
                     ))));
                 }
                 summary.set_error(error.text());
-                let requested = error.requested_delay().min(MAX_RETRY_AFTER);
-                backoff.saturating_add(requested.mul_f64(1.0 + random / 2.0))
+                let random = self.runtime.system().random();
+                retry_delay(
+                    &kind.backoff,
+                    summary.attempts,
+                    error.requested_delay(),
+                    random,
+                )
             }
         };
         // A new position keeps a repeat of this end from taking effect.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::future::{join, join_all};
 use greenroom::{ActorResult, Failure};
 use greenroom_machine::SeededRng;
+use greenroom_resilience::Backoff;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -150,7 +151,9 @@ async fn catch_up(projection: &ProjectionRef<Recorder>) -> u64 {
 
 async fn scenario(node: &TestNode, rng: &mut SeededRng) {
     let start = |projection: Projection<Recorder>| {
-        let projection = projection.batch_size(8).retry_delays(ms(5)..=ms(20));
+        let projection = projection
+            .batch_size(8)
+            .backoff(Backoff::exponential(ms(5)..=ms(20)));
         node.runtime.project(projection).expect("it is valid")
     };
     let audit = Arc::new(Mutex::new(Audit {

@@ -1,6 +1,7 @@
 //! An entity receives what another one has sent to it, once and in order, unless it is discarded.
 
 use greenroom_machine::SeededRng;
+use greenroom_resilience::Backoff;
 
 use super::node::{KEYS, Step, TestNode, for_nodes, ms, random_key};
 use super::recorder::{Action, Entry, Letter};
@@ -63,7 +64,7 @@ fn messages_arrive_once_and_in_order_under_random_faults() {
         .max_in_flight(4)
         .max_concurrent_recipients(2)
         .max_attempts(2)
-        .retry_delays(ms(5)..=ms(20));
+        .backoff(Backoff::exponential(ms(5)..=ms(20)));
     let coverage = for_nodes(0..4, &config, &scenario);
     coverage.require(["lost response", "fenced write", "retried", "discarded"].map(|it| (it, 1)));
 }

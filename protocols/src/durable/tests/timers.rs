@@ -2,6 +2,7 @@
 
 use futures::future::join3;
 use greenroom_machine::SeededRng;
+use greenroom_resilience::Backoff;
 use tokio::time::sleep;
 
 use super::faulty_store::Faults;
@@ -122,7 +123,7 @@ fn timers_fire_once_and_never_early_under_random_faults() {
     let config = DurableConfig::default()
         .max_concurrent_recipients(2)
         .max_attempts(2)
-        .retry_delays(ms(5)..=ms(20));
+        .backoff(Backoff::exponential(ms(5)..=ms(20)));
     let coverage = for_nodes(0..4, &config, &scenario);
     coverage.require(["lost response", "fenced write", "discarded"].map(|it| (it, 1)));
     coverage.require(["replaced", "cancelled", "missed tick", "equal due time"].map(|it| (it, 1)));

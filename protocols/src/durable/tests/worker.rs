@@ -118,7 +118,7 @@ impl DurableEntity for Worker {
 
     fn task_kinds() -> Vec<TaskKind> {
         let kind = |name, max_per_key| TaskKind {
-            attempts: Some(MAX_ATTEMPTS),
+            max_attempts: Some(MAX_ATTEMPTS),
             backoff: Backoff::constant(BACKOFF).jitter(Jitter::None),
             max_per_key,
             ..TaskKind::new(name)

@@ -25,7 +25,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use greenroom::codec::{self, Stored};
-use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::saga::SagaOutcome;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -251,7 +250,7 @@ impl Service {
                 input: input.clone(),
                 fingerprint: definition.fingerprint,
                 participants: self.entity_types(definition).collect(),
-                retention: definition.config.values().retention,
+                retention: definition.config.retention,
             });
             let entry = runtime.entities::<Entry>();
             let entry = entry.get(&Entry::key(&self.name, &id));

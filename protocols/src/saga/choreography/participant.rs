@@ -5,9 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use greenroom::Failure;
 use greenroom::codec::{self, CodecError};
-use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::saga::{IdempotencyKey, Progress, StepAction, StepKind, StepStatus};
-use greenroom_resilience::{Backoff, Jitter};
 use serde::{Deserialize, Serialize};
 
 use super::Service;
@@ -76,11 +74,10 @@ impl Participant {
         step: &str,
     ) -> Result<(), SagaError> {
         let (definition, index) = service.find_step(step)?;
-        let config = definition.plan.config(index).values();
-        let delays = config.initial_backoff.min(config.max_backoff)..=config.max_backoff;
+        let config = &definition.step_configs[index];
         let kinds = [EXECUTE, COMPENSATE].map(|name| TaskKind {
-            timeout: config.attempt_timeout,
-            backoff: Backoff::exponential(delays.clone()).jitter(Jitter::Equal),
+            attempt_timeout: config.attempt_timeout,
+            backoff: config.backoff.clone(),
             ..TaskKind::new(name)
         });
         let participant = Self {

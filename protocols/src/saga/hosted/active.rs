@@ -15,7 +15,6 @@ use greenroom::codec;
 use greenroom::panic::catch_panic;
 use greenroom::trace::TraceParent;
 use greenroom_machine::Machine;
-use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::saga::{
     AbortCause, Input, Saga, SagaLogRecord, SagaOutcome, SignalState, StepKind, StepOutcome,
     StepState,
@@ -28,6 +27,7 @@ use super::host::{Resumable, SagaHost};
 use super::stored::{Entry, Failures, Outcome, Place, Start, aborted, waiting_step};
 use super::wire::{Answer, Caller, SagaResult, Starter};
 use crate::durable::{StepId, TARGET, encode};
+use crate::host::retry_delay;
 use crate::saga::stand_in::StandIn;
 use crate::saga::{
     Aborted, ActiveSaga, AnyDefinition, Executor, FailedStep, Outputs, SagaInput, StepContext,
@@ -236,7 +236,7 @@ impl Active {
         let latest = log.iter().map(|entry| entry.time).max();
         let now = latest.unwrap_or(0).max(sagas.host.wall_time()) - started_at;
         let now = Duration::from_millis(now);
-        if start.deadline != definition.config.values().deadline {
+        if start.deadline != definition.config.deadline {
             Arc::make_mut(&mut plan).set_deadline(start.deadline);
         }
         let retries = failures
@@ -396,7 +396,7 @@ impl Active {
                 .map_ok(|()| Bytes::new())
                 .boxed(),
         };
-        let limit = definition.plan.config(step).values().attempt_timeout;
+        let limit = definition.step_configs[step].attempt_timeout;
         let (call, abort) = abortable(guard(call, limit, span));
         self.attempts.push(RunningAttempt {
             step,
@@ -463,13 +463,11 @@ impl Active {
             true => Input::CompensationFinished(step, has_succeeded),
             false => Input::StepFinished(step, outcome),
         });
-        if !has_succeeded {
+        if let Some(retry) = self.machine.retry(step) {
+            let backoff = &self.definition.step_configs[step].backoff;
             let random = sagas.host.runtime.system().random();
-            self.handle(Input::DelayRetry {
-                step,
-                retry_after,
-                random,
-            });
+            let delay = retry_delay(backoff, retry.attempts(), retry_after, random);
+            self.handle(Input::DelayRetry { step, delay });
         }
         if let (Some(failures), Some(retry)) =
             (self.errors.get_mut(&step), self.machine.retry(step))

@@ -10,7 +10,6 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
 use greenroom::{Actor, ActorResult, Context, Failure, SpawnError, StopReason};
-use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::saga::SagaPlan;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -82,16 +81,23 @@ impl SagaHost {
     ) -> BoxFuture<'a, Result<(), SpawnError>> {
         Box::pin(async move {
             let config = &definitions[0].config;
-            if config.values().max_running == 0 || config.values().max_due_timers == 0 {
+            if config.max_running == 0 || config.max_due_timers == 0 {
                 let text = format!(
                     "cannot start the sagas {name:?}: `max_running` and `max_due_timers` must not \
                      be 0"
                 );
                 return Err(SpawnError::Failed(Failure::message(text)));
             }
+            if let Err(problem) = definitions
+                .iter()
+                .try_for_each(|definition| definition.validate())
+            {
+                let text = format!("cannot start the sagas {name:?}: {problem}");
+                return Err(SpawnError::Failed(Failure::message(text)));
+            }
             let client = SagaClient::new(runtime, name);
             let config = DurableConfig::default()
-                .max_backlog(config.values().max_due_timers)
+                .max_backlog(config.max_due_timers)
                 // An outcome fails only while no node hosts its entity, which parks it if need be.
                 .max_attempts(u32::MAX);
             let capabilities = definitions.iter().map(|it| it.capability()).collect();

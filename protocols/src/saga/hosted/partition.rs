@@ -14,7 +14,6 @@ use futures::StreamExt;
 use futures::future::{BoxFuture, try_join};
 use futures::stream::FuturesUnordered;
 use greenroom_machine::Machine;
-use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::saga::{Input, Output, SagaOutcome};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -670,8 +669,8 @@ impl SagaPartition {
         let key = self.keys.outcome(&saga.id);
         let log = Bytes::from(self.keys.log(&saga.id));
         let after = |retention| host.wall_time().saturating_add(millis(retention));
-        let until = after(config.values().retention);
-        let history_until = after(config.values().history_retention).min(until);
+        let until = after(config.retention);
+        let history_until = after(config.history_retention).min(until);
         let entries = 0..saga.log_len;
         let (requests, history) = entries.partition(|it| saga.request_entries.contains(it));
         // The log goes first, so that it never belongs to an earlier saga than the outcome.

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom::codec::CodecError;
-use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::saga::{Input, Saga, SagaOutcome, SignalState};
 use tokio::time::Instant;
 
@@ -161,7 +160,7 @@ impl SagaPartition {
 
     /// Returns this partition's share of the limit of running sagas, times `factor`.
     pub(super) fn limit(&self, factor: usize) -> usize {
-        let limit = self.sagas.definitions[0].config.values().max_running;
+        let limit = self.sagas.definitions[0].config.max_running;
         limit.div_ceil(PARTITIONS.into()).saturating_mul(factor)
     }
 
@@ -264,7 +263,7 @@ impl SagaPartition {
             fingerprint: definition.fingerprint,
             input: saga.input.record.clone(),
             number,
-            deadline: definition.config.values().deadline,
+            deadline: definition.config.deadline,
             starter: caller.starter.clone(),
         });
         (saga.cause, saga.starter) = (caller.cause, caller.starter.clone());

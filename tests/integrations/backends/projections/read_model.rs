@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use greenroom::durable::{Change, FeedItem, Projection, ProjectionTransaction};
 use greenroom::postgres::Postgres;
+use greenroom::resilience::Backoff;
 use greenroom::{ActorResult, Failure};
 use greenroom_support::wait::eventually;
 use parking_lot::Mutex;
@@ -66,7 +67,9 @@ impl Handler {
         let handle = move |transaction, item| Arc::clone(&self).handle(transaction, item);
         Projection::exactly_once("totals", &postgres, handle)
             .batch_size(16)
-            .retry_delays(Duration::from_millis(20)..=Duration::from_millis(100))
+            .backoff(Backoff::exponential(
+                Duration::from_millis(20)..=Duration::from_millis(100),
+            ))
     }
 
     pub(super) fn set_mode(&self, mode: Mode) {

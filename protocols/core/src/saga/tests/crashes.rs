@@ -14,13 +14,12 @@ fn run_with_crash(
     let mut journal = Vec::new();
     let mut points = 0;
 
-    let config = SagaConfig {
-        steps: StepConfig {
+    let config = Settings {
+        steps: StepLimits {
             max_attempts: 3,
             max_compensation_attempts: 3,
-            ..StepConfig::default()
         },
-        ..SagaConfig::default()
+        ..Settings::default()
     };
 
     let mut should_crash = || {

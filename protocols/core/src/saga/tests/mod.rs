@@ -14,6 +14,15 @@ mod rules;
 mod step_graph;
 mod waits;
 
-fn plan(graph: StepGraph, config: &SagaConfig) -> Arc<SagaPlan> {
-    Arc::new(SagaPlan::new(Arc::new(graph), config))
+/// The settings of a plan whose steps all have the same limits.
+#[derive(Default)]
+struct Settings {
+    steps: StepLimits,
+    deadline: Option<Duration>,
+}
+
+fn plan(graph: StepGraph, settings: &Settings) -> Arc<SagaPlan> {
+    let mut plan = SagaPlan::new(Arc::new(graph), |_| settings.steps);
+    plan.set_deadline(settings.deadline);
+    Arc::new(plan)
 }

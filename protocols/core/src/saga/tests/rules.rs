@@ -4,13 +4,13 @@ use super::*;
 
 /// Returns a new saga with three steps: hotel (compensatable), payment (pivot) and tickets
 /// (retriable).
-fn trip(config: &SagaConfig) -> Saga<char> {
+fn trip(config: &Settings) -> Saga<char> {
     recover_trip(config, [])
 }
 
 /// Returns the `trip` saga, recovered from `records`.
 fn recover_trip<const N: usize>(
-    config: &SagaConfig,
+    config: &Settings,
     records: [SagaLogRecord<char>; N],
 ) -> Saga<char> {
     let trip = StepGraph::builder("trip")
@@ -45,7 +45,7 @@ pub(super) fn finish_step(
 
 #[test]
 fn step_executes_only_after_its_start_is_persisted() {
-    let mut saga = trip(&SagaConfig::default());
+    let mut saga = trip(&Settings::default());
     let started = Output::Persist(1, vec![SagaLogRecord::StepStarted(0)]);
     assert_eq!(saga.poll_output(), Some(started));
     assert_eq!(saga.poll_output(), None);
@@ -60,7 +60,7 @@ fn cancel_during_pivot_follows_the_pivot_outcome() {
         (StepOutcome::Completed('p'), Output::Execute(2)),
         (StepOutcome::Refused, Output::Compensate(0)),
     ] {
-        let mut saga = trip(&SagaConfig::default());
+        let mut saga = trip(&Settings::default());
         drain_outputs(&mut saga);
         assert_eq!(
             finish_step(&mut saga, 0, StepOutcome::Completed('h')),
@@ -81,7 +81,7 @@ fn cancelled_saga_compensates_after_recovery_unless_past_pivot() {
         SagaLogRecord::StepStarted(0),
         SagaLogRecord::AbortRequested(AbortCause::Cancelled),
     ];
-    let mut saga = recover_trip(&SagaConfig::default(), started);
+    let mut saga = recover_trip(&Settings::default(), started);
     assert_eq!(drain_outputs(&mut saga), [Output::Compensate(0)]);
 
     // The cancellation arrived too late: the pivot completed.
@@ -94,15 +94,15 @@ fn cancelled_saga_compensates_after_recovery_unless_past_pivot() {
         SagaLogRecord::StepStarted(2),
     ];
 
-    let mut saga = recover_trip(&SagaConfig::default(), past_pivot);
+    let mut saga = recover_trip(&Settings::default(), past_pivot);
     assert_eq!(drain_outputs(&mut saga), [Output::Execute(2)]);
 }
 
 #[test]
 fn saga_compensates_when_its_deadline_expires() {
-    let mut saga = trip(&SagaConfig {
+    let mut saga = trip(&Settings {
         deadline: Some(Duration::from_secs(9)),
-        ..SagaConfig::default()
+        ..Settings::default()
     });
     assert_eq!(drain_outputs(&mut saga), [Output::Execute(0)]);
 
@@ -120,12 +120,12 @@ fn saga_compensates_when_its_deadline_expires() {
 
 #[test]
 fn exhausted_compensation_is_stuck_until_resumed() {
-    let config = SagaConfig {
-        steps: StepConfig {
+    let config = Settings {
+        steps: StepLimits {
             max_compensation_attempts: 2,
-            ..StepConfig::default()
+            ..StepLimits::default()
         },
-        ..SagaConfig::default()
+        ..Settings::default()
     };
 
     let mut saga = trip(&config);
@@ -150,38 +150,24 @@ fn exhausted_compensation_is_stuck_until_resumed() {
 }
 
 #[test]
-fn retry_has_jitter_and_is_never_earlier_than_the_receiver_asks() {
-    let ms = Duration::from_millis;
-    let year = Duration::from_secs(365 * 86_400);
-    for (retry_after, random, expected) in [
-        (ms(0), 0, ms(50)),
-        (ms(0), 3 << 30, ms(125)),
-        (ms(1_000), 0, ms(1_050)),
-        (ms(1_000), 3 << 30, ms(1_500)),
-        (Duration::MAX, 0, year + ms(50)),
-    ] {
-        let mut saga = trip(&SagaConfig::default());
-        let step = 0;
-        let delay = Input::DelayRetry {
-            step,
-            retry_after,
-            random,
-        };
-        drain_outputs(&mut saga);
-        saga.handle(Duration::ZERO, delay.clone());
-        assert_eq!(saga.poll_timeout(), None, "the attempt is still in flight");
+fn delay_applies_only_to_a_step_that_waits_for_a_retry() {
+    let mut saga = trip(&Settings::default());
+    let delay = Duration::from_secs(7);
+    let delay_retry = Input::DelayRetry { step: 0, delay };
+    drain_outputs(&mut saga);
+    saga.handle(Duration::ZERO, delay_retry.clone());
+    assert_eq!(saga.poll_timeout(), None, "the attempt is still in flight");
 
-        finish_step(&mut saga, step, StepOutcome::Unknown);
-        saga.handle(Duration::ZERO, delay);
-        assert_eq!(saga.poll_timeout(), Some(expected));
-    }
+    finish_step(&mut saga, 0, StepOutcome::Unknown);
+    saga.handle(Duration::ZERO, delay_retry);
+    assert_eq!(saga.poll_timeout(), Some(delay));
 }
 
 #[test]
 fn deadline_includes_time_spent_down() {
-    let config = SagaConfig {
+    let config = Settings {
         deadline: Some(Duration::from_secs(9)),
-        ..SagaConfig::default()
+        ..Settings::default()
     };
     let trip = StepGraph::builder("trip").step("hotel", StepKind::Compensatable, []);
     let trip = plan(trip.build().expect("graph is valid"), &config);
@@ -196,12 +182,12 @@ fn deadline_includes_time_spent_down() {
 /// were never compensated.
 #[test]
 fn step_with_unknown_outcome_is_compensated() {
-    let mut saga = trip(&SagaConfig {
-        steps: StepConfig {
+    let mut saga = trip(&Settings {
+        steps: StepLimits {
             max_attempts: 1,
-            ..StepConfig::default()
+            ..StepLimits::default()
         },
-        ..SagaConfig::default()
+        ..Settings::default()
     });
     assert_eq!(drain_outputs(&mut saga), [Output::Execute(0)]);
     assert_eq!(
@@ -222,7 +208,7 @@ fn compensation_resumes_after_a_crash() {
         SagaLogRecord::CompensationStarted,
     ];
 
-    let mut saga = recover_trip(&SagaConfig::default(), records);
+    let mut saga = recover_trip(&Settings::default(), records);
     assert_eq!(drain_outputs(&mut saga), [Output::Compensate(0)]);
 
     saga.handle(Duration::ZERO, Input::CompensationFinished(0, true));
@@ -238,7 +224,7 @@ fn concurrent_steps_share_a_write_unless_one_takes_long() {
         .step("hotel", StepKind::Compensatable, [])
         .step("flight", StepKind::Compensatable, []);
     let graph = graph.build().expect("graph is valid");
-    let mut saga = Saga::open(Duration::ZERO, plan(graph, &SagaConfig::default()), []);
+    let mut saga = Saga::open(Duration::ZERO, plan(graph, &Settings::default()), []);
     drain_outputs(&mut saga);
 
     let completed = |step| Input::StepFinished(step, StepOutcome::Completed('x'));

@@ -18,12 +18,12 @@ fn order(kind: StepKind, deadline: Option<Duration>) -> Saga<char> {
         .step("reserve", StepKind::Compensatable, [])
         .step("wait", kind, ["reserve"])
         .step("ship", StepKind::Retriable, ["wait"]);
-    let config = SagaConfig {
+    let config = Settings {
         deadline,
-        ..SagaConfig::default()
+        ..Settings::default()
     };
 
-    let mut plan = SagaPlan::new(Arc::new(graph.build().expect("graph is valid")), &config);
+    let mut plan = SagaPlan::clone(&plan(graph.build().expect("graph is valid"), &config));
     plan.set_wait(WAIT, HOUR);
     let mut saga = Saga::open(Duration::ZERO, Arc::new(plan), []);
     assert_eq!(drain_outputs(&mut saga), [Output::Execute(0)]);
@@ -106,9 +106,9 @@ fn required_signal_must_precede_the_irreversible_steps() {
 
 #[test]
 fn no_attempt_starts_after_the_deadline() {
-    let config = SagaConfig {
+    let config = Settings {
         deadline: Some(HOUR),
-        ..SagaConfig::default()
+        ..Settings::default()
     };
 
     for (kind, expected) in [
@@ -116,10 +116,7 @@ fn no_attempt_starts_after_the_deadline() {
         (StepKind::Compensatable, Output::Compensate(0)),
     ] {
         let graph = StepGraph::builder("order").step("charge", kind, []).build();
-        let plan = Arc::new(SagaPlan::new(
-            Arc::new(graph.expect("graph is valid")),
-            &config,
-        ));
+        let plan = plan(graph.expect("graph is valid"), &config);
         let started = [SagaLogRecord::StepStarted(0)];
         let recovered = Saga::<char>::open(2 * HOUR, Arc::clone(&plan), started);
         let mut paused = Saga::open(Duration::ZERO, plan, []);
