@@ -243,11 +243,21 @@ async fn wait_for_running(client: &Client, participant: &str) -> Result<(), toki
             );
         }
 
+        let name = application_name(participant);
+        client
+            .execute_typed(TERMINATE_IDLE, &[(&name, Type::TEXT)])
+            .await?;
+
         sleep(Duration::from_millis(20)).await;
         pending = &pending & &running_transactions(client).await?;
     }
 
     Ok(())
+}
+
+/// Returns the name by which the transactions of `participant` appear in `pg_stat_activity`.
+fn application_name(participant: &str) -> String {
+    format!("greenroom participant {participant}")
 }
 
 async fn running_transactions(client: &Client) -> Result<BTreeSet<String>, tokio_postgres::Error> {
@@ -284,8 +294,11 @@ impl Session {
             return Err(DatabaseError::Fenced(participant.to_owned()).into());
         };
 
-        phase_one.on_begin(MARK_RUNNING);
-        phase_two.on_begin(MARK_RUNNING);
+        let name = application_name(participant).replace('\'', "''");
+        for pool in [&mut phase_one, &mut phase_two] {
+            pool.on_begin(MARK_RUNNING);
+            pool.on_begin(&format!("SET LOCAL application_name = '{name}'"));
+        }
 
         Ok(Self {
             participant: participant.to_owned(),
@@ -639,6 +652,14 @@ const SELECT_RUNNING: &str = "
     WHERE relation = 'greenroom_transactions'::regclass AND mode = 'RowExclusiveLock'
       AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
       AND pid IS NOT NULL";
+
+/// The SQL statement that ends the running transactions of the participant `$1` whose process has
+/// been paused or cut off. Otherwise recovery would wait until the server times them out.
+const TERMINATE_IDLE: &str = "
+    SELECT pg_terminate_backend(pid) FROM pg_stat_activity JOIN pg_locks USING (pid)
+    WHERE relation = 'greenroom_transactions'::regclass AND mode = 'RowExclusiveLock'
+      AND datname = current_database() AND usename = current_user AND application_name = $1
+      AND state = 'idle in transaction' AND state_change < now() - interval '1 second'";
 
 /// Converts `failure` to the reason for a no vote. Returns `None` if the transaction's state is
 /// unknown or this process is fenced.

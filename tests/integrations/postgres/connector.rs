@@ -8,7 +8,7 @@ use greenroom::postgres::Postgres;
 use greenroom::remote::TestCa;
 use greenroom::two_phase::{
     Coordinator, Decision, Participant, ParticipantKey, PostgresResource, ResourceManager,
-    SqlOperation, TransactionError, TransactionId, TwoPhaseConfig,
+    SqlOperation, TransactionError, TransactionId, TwoPhaseConfig, Vote,
 };
 use greenroom::unstable::durable::store::{
     EntityStore, Owner, PostgresEntityStore, ShardWrite, run_conformance_suite,
@@ -616,15 +616,18 @@ async fn abort_or_recovery_during_blocked_prepare_leaves_nothing() -> ActorResul
     let waiting = "SELECT count(*) FROM pg_locks WHERE NOT granted";
     let mut shop = Shop::open(&url, "bank").await?;
     for restarts in [false, true] {
-        // North's PREPARE waits on the deferred constraint, while south votes no.
+        // North's PREPARE waits on the deferred constraint until the coordinator has aborted.
         blocker
             .batch_execute("BEGIN; INSERT INTO items VALUES (1)")
             .await?;
-        assert!(shop.insert(1, "SELECT 1 / 0").await.is_err());
+        let timed_out = TransactionError::PrepareTimeout("north".to_owned());
+        assert_eq!(shop.insert(1, "").await, Err(timed_out));
 
         wait_for_count(&admin, waiting, 1).await?;
         if restarts {
-            shop.system.shutdown().await?;
+            let shutdown = shop.system.shutdown().await;
+            assert!(shutdown.is_err(), "the transaction can still be prepared");
+
             let mut next = Box::pin(Shop::open(&url, "bank"));
             assert!(timeout(Duration::from_secs(1), &mut next).await.is_err());
             blocker.batch_execute("ROLLBACK").await?;
@@ -816,4 +819,55 @@ fn guide_gives_the_default_timeouts_in_the_units_of_the_driver() {
         stated("keepalives_interval").get_keepalives_interval(),
         Some(second)
     );
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn recovery_ends_the_transaction_of_a_paused_owner_and_no_other() -> ActorResult {
+    // The server would never end them.
+    let (server, admin) = start("-c idle_in_transaction_session_timeout=1h").await?;
+    let postgres = Postgres::new(&server.connection_string())?;
+    let [paused, other, successor] = [(); 3].map(|()| PostgresResource::<Sql>::new(&postgres));
+    paused.recover("north").await?;
+    other.recover("south").await?;
+
+    let insert = |id: u64| {
+        let transaction = TransactionId {
+            coordinator: "bank".into(),
+            epoch: 1,
+            number: id,
+        };
+        let record =
+            ParticipantRecord::Finished(transaction, BranchOutcome::Decided(Decision::Commit));
+        let sql =
+            format!("SELECT pg_advisory_xact_lock_shared(1); INSERT INTO items VALUES ({id})");
+        (record.into(), vec![Sql(sql)])
+    };
+    let (record, operations) = insert(1);
+    let mut stale = Box::pin(paused.commit_one_phase(record, operations));
+    let (record, operations) = insert(2);
+    let mut unrelated = Box::pin(other.commit_one_phase(record, operations));
+
+    // Both are polled only until they wait for this lock, and then stay in their transactions.
+    admin.batch_execute("SELECT pg_advisory_lock(1)").await?;
+    let waiting = "SELECT count(*) FROM pg_locks WHERE NOT granted";
+    tokio::select! {
+        biased;
+        _ = &mut stale => unreachable!("the lock is held"),
+        _ = &mut unrelated => unreachable!("the lock is held"),
+        result = wait_for_count(&admin, waiting, 2) => result?,
+    }
+    admin.batch_execute("SELECT pg_advisory_unlock(1)").await?;
+
+    let resume_unrelated = async {
+        let idle = "SELECT count(*) FROM pg_stat_activity
+            WHERE application_name = 'greenroom participant north' AND query LIKE '%advisory%'";
+        wait_for_count(&admin, idle, 0).await?;
+        unrelated.await
+    };
+    let (_, vote) = tokio::try_join!(successor.recover("north"), resume_unrelated)?;
+
+    assert_eq!(vote, Vote::Yes);
+    assert!(stale.await.is_err());
+    wait_for_count(&admin, COUNT_ITEMS, 1).await
 }
