@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::future::{join, pending};
+use greenroom::cluster::Lock;
 use greenroom::lock::LockError;
 use greenroom::prelude::*;
 use greenroom::replicated_log::Leadership;
@@ -113,6 +114,33 @@ async fn shutdown_lets_the_holder_of_a_lock_finish_and_then_releases_it() {
         let late = lock.run(TTL, async |_| ()).await;
         assert_eq!(late, Err(LockError::ShuttingDown));
     }
+}
+
+struct Importer(Lock);
+
+#[actor]
+impl Importer {
+    #[message]
+    async fn import_until_stop(&mut self) -> ActorResult {
+        Ok(self
+            .0
+            .run(TTL, async |lease| lease.stopping().await)
+            .await?)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn handlers_learn_of_a_shutdown_from_their_lease_and_can_still_take_locks() {
+    let nodes = start_nodes().await;
+    let lock = nodes[0].lock("import").await.unwrap();
+    let importer = nodes[0].system().spawn_value(Importer(lock)).await.unwrap();
+    for _ in 0..2 {
+        importer.import_until_stop().await.unwrap();
+    }
+
+    // This fails if a message is lost or its handler fails.
+    sleep(SECOND).await;
+    stop(&nodes[0]).await;
 }
 
 #[tokio::test(start_paused = true)]

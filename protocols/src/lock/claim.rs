@@ -54,8 +54,9 @@ impl LockLease {
         is_held.then(|| Fenced::new(self.epoch.clone(), value))
     }
 
-    /// Waits until this node's shutdown asks the holders of locks to finish. They then have the
-    /// system's [`stop_grace`](greenroom::System::stop_grace).
+    /// Waits until this node's shutdown begins. The holder then has the system's
+    /// [`stop_grace`](greenroom::System::stop_grace) to finish, unless its future is dropped, as an
+    /// actor does with those of [`spawn_task`](greenroom::Context::spawn_task).
     ///
     /// A task that repeats its work waits for this between two rounds, and then returns.
     ///
@@ -63,7 +64,7 @@ impl LockLease {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn stopping(&self) {
-        self.locks.reached(Stage::Stopping).await;
+        self.locks.reached(Stage::Announced).await;
     }
 }
 

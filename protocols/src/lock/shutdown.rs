@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use greenroom::{Actor, ActorResult, Context, SpawnError, StopReason};
+use greenroom::{Actor, ActorResult, Context, ShutdownPhase, SpawnError, StopReason};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -39,6 +39,8 @@ struct State {
 pub(super) enum Stage {
     #[default]
     Running,
+    /// The tasks are asked to finish. Actors can still acquire locks for their remaining work.
+    Announced,
     /// No lock is acquired any more, and the tasks can finish.
     Stopping,
     /// The remaining tasks are cancelled.
@@ -84,7 +86,10 @@ impl LocalLocks {
     }
 
     fn enter(&self, stage: Stage) {
-        self.state.lock().stage = stage;
+        let mut state = self.state.lock();
+        state.stage = state.stage.max(stage);
+        drop(state);
+
         self.changed.notify_waiters();
     }
 
@@ -131,6 +136,11 @@ pub fn release_at_shutdown(log: &ReplicatedLog<Locks>) -> BoxFuture<'_, Result<(
         let hook_grace = system.stop_grace().saturating_add(RELEASE_TIMEOUT * 2);
         let releaser = Releaser(Arc::clone(LocalLocks::of(log)));
         system.spawn_value(releaser).stop_grace(hook_grace).await?;
+
+        // A holder can be an actor or a leader's task, for which the shutdown waits before that.
+        let locks = Arc::clone(LocalLocks::of(log));
+        let announce = async move || locks.enter(Stage::Announced);
+        system.on_shutdown(ShutdownPhase::Announce, "locks", RELEASE_TIMEOUT, announce);
         Ok(())
     })
 }
