@@ -323,9 +323,9 @@ impl Cluster {
     ///
     /// An instance that fails or stops itself is restarted with a backoff from 20 ms to 5 s, for as
     /// long as it takes, and keeps its mailbox. When its node shuts down, it handles its queued
-    /// messages before it moves. When its node loses the leadership in any other way, it is killed.
-    /// Protect its external effects with [`Leadership::fence`], because a paused node may not yet
-    /// know that it was replaced.
+    /// messages before it moves, and can call the singletons that were started before it. When its
+    /// node loses the leadership in any other way, it is killed. Protect its external effects with
+    /// [`Leadership::fence`], because a paused node may not yet know that it was replaced.
     ///
     /// ```no_run
     /// use greenroom::prelude::*;

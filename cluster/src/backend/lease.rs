@@ -125,13 +125,11 @@ pub(super) fn start(
         lease.stop_all_work().await;
         resigned.notify_one();
     };
-    let limit = local
-        .system
-        .stop_grace()
-        .saturating_add(MAX_REQUEST_TIMEOUT);
+
+    // Each task and singleton has its own limit.
     local
         .system
-        .on_shutdown(ShutdownPhase::Announce, "leadership", limit, resign);
+        .on_shutdown(ShutdownPhase::Announce, "leadership", Duration::MAX, resign);
 
     local
         .tasks

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::{join, join_all};
 use greenroom::prelude::*;
-use greenroom::replicated_log::KeyValue;
+use greenroom::replicated_log::{KeyValue, Leadership};
 use greenroom::testkit::ClusterFault::{Crash, Partition, Stop};
 use greenroom::testkit::{SimulatedCluster, Simulation};
 use greenroom::two_phase::{ParticipantKey, TransactionalTable};
@@ -134,6 +134,45 @@ fn shutdown_of_the_host_loses_and_repeats_no_message() {
         assert_ne!(host(sim).await, old_host);
         assert_eq!(*world.jobs.lock(), Vec::from_iter(0..150));
     });
+}
+
+/// Passes each job on to the scheduler.
+struct Planner(ActorRef<SchedulerMsg>);
+
+#[actor(remote = "shop/planner@1")]
+impl Planner {
+    #[message]
+    async fn plan(&mut self, job: u32) -> ActorResult {
+        self.0.submit(job).await?;
+        self.0.host().await?;
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stopping_task_and_singleton_can_call_the_singletons_started_before_them() {
+    let world = Arc::<World>::default();
+    let nodes = Deployment::default().start_all(&VOTERS).await;
+    let schedulers = join_all(nodes.iter().map(|node| start_scheduler(node, &world))).await;
+    for (node, scheduler) in nodes.iter().zip(schedulers.clone()) {
+        let planner = node.singleton("planner", move |_| Planner(scheduler.clone()));
+        let planner = planner.await.unwrap();
+
+        let election = node.election().await.unwrap();
+        let plan_at_stop = async move |leadership: Leadership| {
+            leadership.stopping().await;
+            sleep(SECOND).await;
+            for job in 0..20 {
+                planner.plan(job).await.expect("the planner runs");
+            }
+        };
+        tokio::spawn(async move { election.while_leading(plan_at_stop).await });
+    }
+
+    sleep(SECOND).await;
+    let host = schedulers[0].host().await.unwrap();
+    stop(&nodes[host - 1]).await;
+    assert_eq!(*world.jobs.lock(), Vec::from_iter(0..20));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,11 +1,13 @@
 //! [`Leadership`] and [`LeaderLease`]: time-limited proof that this node is the leader.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::mem::replace;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{join, select};
+use futures::future::select;
 use greenroom_protocols_core::raft::GroupId;
 use greenroom_protocols_core::{Epoch, Fenced, Health};
 use parking_lot::Mutex;
@@ -68,34 +70,34 @@ struct State {
     health: Health,
     /// Whether the node has resigned for good, whatever its `health`.
     has_resigned: bool,
-    tasks: Running,
-    singletons: Running,
-    /// The longest time that one of them may take to stop.
+    /// The number of singletons that this node has been given.
+    singleton_count: usize,
+    /// How much of each work is running on this node.
+    running: BTreeMap<Work, usize>,
+    /// The work that must stop, along with all that precedes it.
+    stopping: Option<Work>,
+    /// The longest time that a work may take to stop.
     stop_grace: Duration,
 }
 
-/// A kind of work that runs only on the leader.
-#[derive(Clone, Copy)]
+/// Work that runs only on the leader, in the order in which it stops. Each can call the singletons
+/// that stop after it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Work {
     /// Stops when a shutdown begins.
     Task,
-    /// Serves calls during a shutdown, unless another node can take over.
-    Singleton,
-}
-
-/// The work of one kind on this node.
-#[derive(Debug, Default)]
-struct Running {
-    count: usize,
-    must_stop: bool,
+    /// The singleton with this index. It serves calls during a shutdown, unless another node can
+    /// take over.
+    Singleton(Reverse<usize>),
 }
 
 impl State {
-    const fn running(&mut self, work: Work) -> &mut Running {
-        match work {
-            Work::Task => &mut self.tasks,
-            Work::Singleton => &mut self.singletons,
-        }
+    fn running(&mut self, work: Work) -> &mut usize {
+        self.running.entry(work).or_default()
+    }
+
+    fn must_stop(&self, work: Work) -> bool {
+        self.stopping >= Some(work)
     }
 }
 
@@ -107,7 +109,7 @@ pub(super) struct WorkGuard<'a> {
 
 impl Drop for WorkGuard<'_> {
     fn drop(&mut self) {
-        self.lease.state.lock().running(self.work).count -= 1;
+        *self.lease.state.lock().running(self.work) -= 1;
         self.lease.changed.notify_waiters();
     }
 }
@@ -246,41 +248,55 @@ impl LeaderLease {
         self.state.lock().epoch.is_some()
     }
 
-    /// Returns `None` if no work of this kind may start any more.
+    /// Returns the work of a new singleton, which stops before the earlier ones.
+    pub(super) fn add_singleton(&self) -> Work {
+        let mut state = self.state.lock();
+        state.singleton_count += 1;
+        Work::Singleton(Reverse(state.singleton_count - 1))
+    }
+
+    /// Returns `None` if `work` may not start any more.
     pub(super) fn start_work(&self, work: Work, stop_grace: Duration) -> Option<WorkGuard<'_>> {
         let mut state = self.state.lock();
         state.stop_grace = state.stop_grace.max(stop_grace);
 
-        let running = state.running(work);
-        if running.must_stop {
+        if state.must_stop(work) {
             return None;
         }
 
-        running.count += 1;
+        *state.running(work) += 1;
         Some(WorkGuard { lease: self, work })
     }
 
-    /// Stops this node's singletons and leader tasks gracefully and for good, and waits until they
-    /// have stopped, for up to their system's [`stop_grace`](greenroom::System::stop_grace). An
+    /// Stops this node's leader tasks, and then its singletons in reverse start order, gracefully
+    /// and for good. Each has the system's [`stop_grace`](greenroom::System::stop_grace). An
     /// election calls this in a shutdown, before it gives up the leadership, which ends those that
     /// are left.
     ///
     /// # Cancel safety
     ///
-    /// If cancelled, they still stop.
+    /// If cancelled, only some of them may stop.
     pub async fn stop_all_work(&self) {
-        join(self.stop_work(Work::Task), self.stop_work(Work::Singleton)).await;
+        self.stop_work(Work::Task).await;
+
+        let singleton_count = self.state.lock().singleton_count;
+        for index in (0..singleton_count).rev() {
+            self.stop_work(Work::Singleton(Reverse(index))).await;
+        }
     }
 
     pub(super) async fn stop_work(&self, work: Work) {
-        self.state.lock().running(work).must_stop = true;
+        let stop_grace = {
+            let mut state = self.state.lock();
+            state.stopping = state.stopping.max(Some(work));
+            state.stop_grace
+        };
         self.changed.notify_waiters();
 
-        let stop_grace = self.state.lock().stop_grace;
-        let stopped = self.wait_for(|state| state.running(work).count == 0);
+        let stopped = self.wait_for(|state| *state.running(work) == 0);
 
         // A task reports by itself that it is cancelled.
-        if timeout(stop_grace, stopped).await.is_err() && matches!(work, Work::Singleton) {
+        if timeout(stop_grace, stopped).await.is_err() && work != Work::Task {
             tracing::warn!(
                 ?stop_grace,
                 "a singleton has not stopped in time, and is killed; raise \
@@ -289,9 +305,9 @@ impl LeaderLease {
         }
     }
 
-    /// Waits until the work of this kind is asked to stop.
+    /// Waits until `work` is asked to stop.
     pub(super) async fn must_stop(&self, work: Work) {
-        self.wait_for(|state| state.running(work).must_stop).await;
+        self.wait_for(|state| state.must_stop(work)).await;
     }
 
     async fn wait_for(&self, condition: impl Fn(&mut State) -> bool) {

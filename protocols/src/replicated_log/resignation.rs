@@ -40,9 +40,9 @@ impl<A: StateMachine> ReplicatedLog<A> {
 
     /// Makes this node [withdrawn](Health::Withdrawn) for good. If it is the leader and another
     /// node can take over, this stops its tasks and singletons gracefully, hands over, and waits
-    /// until another node is elected. They get the system's [`stop_grace`](System::stop_grace), and
-    /// each other step five election timeouts. The replica keeps running. A system shutdown does
-    /// this before it stops any actor.
+    /// until another node is elected. Each gets the system's [`stop_grace`](System::stop_grace),
+    /// and each other step five election timeouts. The replica keeps running. A system shutdown
+    /// does this before it stops any actor.
     ///
     /// # Cancel safety
     ///
@@ -92,11 +92,6 @@ async fn wait_while<C: Future, F: Future<Output = bool>>(
 }
 
 pub(super) fn resign_on_shutdown(system: &System, log: &Arc<dyn AnyBackend>) {
-    // `resign` takes up to three steps and the singletons' grace period. A fourth is a margin.
-    let limit = step_timeout(&**log)
-        .saturating_mul(4)
-        .saturating_add(system.stop_grace());
-
     let log = Arc::downgrade(log);
     let hook = async move || {
         if let Some(log) = log.upgrade() {
@@ -104,5 +99,7 @@ pub(super) fn resign_on_shutdown(system: &System, log: &Arc<dyn AnyBackend>) {
             join(log.lease().stop_work(Work::Task), resign(&*log)).await;
         }
     };
-    system.on_shutdown(ShutdownPhase::Announce, "leadership", limit, hook);
+
+    // Each step has its own limit, and their number depends on that of the singletons.
+    system.on_shutdown(ShutdownPhase::Announce, "leadership", Duration::MAX, hook);
 }

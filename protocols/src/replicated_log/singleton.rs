@@ -96,6 +96,7 @@ struct Manager<M: RemoteMessage> {
     name: String,
     node: Node,
     election: LeaderElection,
+    work: Work,
     spawn: Box<SpawnFn<M>>,
     reference: IndirectRef<M>,
     /// The latest instance on this node.
@@ -140,6 +141,7 @@ impl LeaderElection {
             name: name.to_owned(),
             node: node.clone(),
             election: self.clone(),
+            work: self.lease.add_singleton(),
             spawn,
             reference: reference.clone(),
             local: None,
@@ -162,12 +164,16 @@ fn share_announcers(node: &Node) -> BoxFuture<'_, ActorResult> {
 }
 
 /// Runs an instance for each leadership of this node.
-async fn lead<M: RemoteMessage>(election: LeaderElection, manager: ActorRef<ManagerMsg<M>>) {
+async fn lead<M: RemoteMessage>(
+    election: LeaderElection,
+    work: Work,
+    manager: ActorRef<ManagerMsg<M>>,
+) {
     let lease = &election.lease;
     let stop_grace = election.system.stop_grace().saturating_add(NOTICE_PERIOD);
 
     while let Ok(leadership) = election.wait_for_leadership().await {
-        let Some(running) = lease.start_work(Work::Singleton, stop_grace) else {
+        let Some(running) = lease.start_work(work, stop_grace) else {
             return;
         };
 
@@ -180,7 +186,7 @@ async fn lead<M: RemoteMessage>(election: LeaderElection, manager: ActorRef<Mana
         };
 
         let hand_over = async {
-            lease.must_stop(Work::Singleton).await;
+            lease.must_stop(work).await;
             announcer.stop();
             sleep(NOTICE_PERIOD).await;
             actor.stop();
@@ -285,7 +291,7 @@ impl<M: RemoteMessage> Actor for Manager<M> {
             return Err(too_many_names());
         }
 
-        ctx.spawn_task(lead(self.election.clone(), ctx.myself()))?;
+        ctx.spawn_task(lead(self.election.clone(), self.work, ctx.myself()))?;
         Ok(())
     }
 
