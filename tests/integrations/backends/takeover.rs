@@ -197,10 +197,16 @@ impl Replicas {
     }
 }
 
-/// Commits a transaction that is prepared at north, and waits for the gate at south.
-async fn commit_behind_gate(coordinator: &Coordinator) -> Result<(), TransactionError> {
-    let transaction = coordinator.begin().enlist(&NORTH, &Insert(0));
-    transaction.enlist(&SOUTH, &Insert(1)).commit().await
+/// Commits a transaction that waits for the gate at the participant `gated`. North comes first.
+async fn commit_behind_gate(
+    coordinator: &Coordinator,
+    gated: &str,
+) -> Result<(), TransactionError> {
+    let mut transaction = coordinator.begin();
+    for key in [&NORTH, &SOUTH] {
+        transaction = transaction.enlist(key, &Insert(i64::from(key.name() == gated)));
+    }
+    transaction.commit().await
 }
 
 #[tokio::test]
@@ -228,7 +234,7 @@ async fn standby_finishes_the_transactions_of_a_crashed_replica() {
         drop(process);
         replicas.open_gate().await;
     };
-    let (committed, ()) = tokio::join!(commit_behind_gate(&coordinator), crash);
+    let (committed, ()) = tokio::join!(commit_behind_gate(&coordinator, "south"), crash);
     committed.unwrap();
 
     replicas.wait_for_count("entries", 2).await;
@@ -248,31 +254,41 @@ async fn identical_replicas_finish_their_transactions_in_a_rolling_restart() {
         let node = start(replicas.builder(name)).await;
         // It stops after the participants, which must wait for its transactions nevertheless.
         let coordinator = node.coordinator().await.unwrap();
+        let mut participants = Vec::new();
         for key in [&NORTH, &SOUTH] {
-            node.participant(key, replicas.resource()).await.unwrap();
+            participants.push(node.participant(key, replicas.resource()).await.unwrap());
         }
-        nodes.push((node, coordinator));
+        nodes.push((node, coordinator, participants));
     }
 
-    for (round, (node, coordinator)) in (1..).zip(&nodes) {
-        replicas
-            .client
-            .batch_execute("DELETE FROM gate")
-            .await
-            .unwrap();
+    for ((node, coordinator, participants), (gated, entries)) in
+        nodes.iter().zip([("south", 2), ("north", 4)])
+    {
+        for participant in participants {
+            let is_active = async || !participant.is_standby().await.unwrap();
+            eventually("the replica is active", is_active).await;
+        }
+
+        let close_gate = replicas.client.batch_execute("DELETE FROM gate");
+        close_gate.await.unwrap();
         let shut_down = async {
-            replicas.wait_for_count("pg_prepared_xacts", 1).await;
+            let at_gate = format!(
+                "pg_stat_activity
+                WHERE application_name = 'greenroom participant {gated}' AND query LIKE '%gate'"
+            );
+            replicas.wait_for_count(&at_gate, 1).await;
+
             let open_gate = async {
-                sleep(Duration::from_millis(300)).await;
+                sleep(Duration::from_secs(1)).await;
                 replicas.open_gate().await;
             };
             tokio::join!(stop(node), open_gate);
         };
-        let (committed, ()) = tokio::join!(commit_behind_gate(coordinator), shut_down);
+        let (committed, ()) = tokio::join!(commit_behind_gate(coordinator, gated), shut_down);
 
         assert_eq!(committed, Ok(()));
         assert_eq!(count(&replicas.client, "pg_prepared_xacts").await, 0);
-        assert_eq!(count(&replicas.client, "entries").await, round * 2);
+        assert_eq!(count(&replicas.client, "entries").await, entries);
     }
 
     stop(&voter).await;
