@@ -94,7 +94,7 @@ fn participants_abort_without_coordinator_if_one_has_not_voted() {
 #[test]
 fn crash_after_any_step_preserves_atomicity() {
     for (presumption, refusing) in
-        (0..2).flat_map(|variant| [(variant, None), (variant, Some(NodeId(2)))])
+        (0..2).flat_map(|variant| [(variant, None), (variant, Some(NodeId(3)))])
     {
         for step in 1.. {
             let link = Link::datagram(ms(1)..ms(5));
