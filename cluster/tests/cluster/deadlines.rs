@@ -100,9 +100,10 @@ async fn lock_is_renewed_and_released_after_the_deadline() {
 async fn wait_for_a_lock_ends_at_the_deadline() {
     let nodes = nodes().await;
     let lock = nodes[0].lock("report").await.unwrap();
+    let other = nodes[1].lock("report").await.unwrap();
     let wait = lock.run(600 * SECOND, async |_| {
         let deadline = Deadline::after(SECOND);
-        let result = deadline.scope(lock.run(600 * SECOND, async |_| ())).await;
+        let result = deadline.scope(other.run(600 * SECOND, async |_| ())).await;
         (result, Instant::now() - deadline.instant())
     });
     let (result, lateness) = wait.await.unwrap();

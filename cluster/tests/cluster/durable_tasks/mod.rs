@@ -180,9 +180,7 @@ async fn setup(cluster: Cluster, worker: Worker) -> Result<App, Failure> {
         )
     };
 
-    let steps = StepConfig::default()
-        .backoff(Backoff::constant(BACKOFF))
-        .max_attempts(3);
+    let steps = StepConfig::default().backoff(TASK_BACKOFF).max_attempts(3);
 
     let order = SagaDefinition::builder("order")
         .compensatable("check", [], check, async |_| Ok(()))
@@ -193,7 +191,7 @@ async fn setup(cluster: Cluster, worker: Worker) -> Result<App, Failure> {
 
     let config = DurableConfig::default()
         .max_attempts(3)
-        .backoff(Backoff::constant(BACKOFF))
+        .backoff(TASK_BACKOFF)
         .max_running_tasks(8)
         .max_task_keys(5);
 

@@ -28,7 +28,7 @@ fn each_end_of_a_task_reaches_its_handler_and_is_listed() {
 
         rig.expect(&[
             "fail: failed too often: 3",
-            "hang: failed too often: the attempt has exceeded `timeout`",
+            "hang: failed too often: the attempt has exceeded `attempt_timeout`",
             "large: completed, but the result is lost",
             "ok: ok",
             "refuse: refused: no",

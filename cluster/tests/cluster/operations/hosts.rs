@@ -108,6 +108,11 @@ impl Hosts {
     pub(super) async fn start_all(&self) {
         join_all(self.voters.iter().map(|&name| self.start(name, name))).await;
         self.assert_recovers(self.voters).await;
+
+        // A node can be ready before that.
+        let is_leader = |name: &&'static str| self.service(name).log.leadership().is_some();
+        let has_leader = async || self.voters.iter().any(is_leader);
+        eventually("the log has a leader", has_leader).await;
     }
 
     /// Starts the voter `node` on the new `host`.

@@ -20,7 +20,13 @@ fn bootstrap_names_the_missing_member_and_the_cause() {
         timeout(40 * SECOND, join_all(starts)).await.unwrap_err();
 
         for node in ["node=ann", "node=bea"] {
-            let parts = ["WARN", node, "counter", "waiting_for=\"cal", "refused"];
+            let parts = [
+                "WARN",
+                node,
+                "greenroom.locks",
+                "waiting_for=\"cal",
+                "refused",
+            ];
             lines.assert_count(&parts, 2);
             // Gossip and each log dial the missing node several times per second.
             lines.assert_count(&["WARN", node, "connection failed", "peer=\"cal:7000"], 2);
