@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use greenroom_machine::SeededRng;
-use greenroom_resilience::Backoff;
+use greenroom_resilience::{Backoff, Jitter};
 use greenroom_sim::{Coverage, for_seeds};
 
 use super::dispatcher::{Continuation, DeliveryBatch, Effect, MessageDispatcher};
@@ -29,7 +29,7 @@ fn config(max_backlog: usize) -> DurableConfig {
         .max_in_flight(MAX_IN_FLIGHT)
         .max_concurrent_recipients(MAX_RECIPIENTS)
         .max_attempts(MAX_ATTEMPTS)
-        .backoff(Backoff::exponential(ms(10)..=ms(100)))
+        .backoff(Backoff::exponential(ms(10)..=ms(100)).jitter(Jitter::Equal))
 }
 
 fn route(sender: u64, recipient: u64) -> Route {
