@@ -106,12 +106,19 @@ impl From<Rejected> for Status {
 /// before any attempt returned a status, or if the call timed out, the status is created from that
 /// rejection instead.
 ///
+/// If the retry policy gave up, the status's `source()` is the `CallError`, which says why.
+///
 /// A pushback delay is removed if any attempt may have taken effect.
 impl From<CallError<Self>> for Status {
     fn from(error: CallError<Self>) -> Self {
         let outcome = error.outcome();
         let mut status = match error {
-            CallError::Inner(status, ..) => status,
+            CallError::Inner(status, _, None) => status,
+            CallError::Inner(mut status, outcome, reason) => {
+                let source = CallError::Inner(status.clone(), outcome, reason);
+                status.set_source(Arc::new(source));
+                status
+            }
             CallError::Rejected(rejected, Some(last)) if !is_timeout(rejected.reason) => last,
             CallError::Rejected(rejected, _) => rejected.into(),
         };

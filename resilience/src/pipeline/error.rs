@@ -2,9 +2,9 @@
 
 use std::any::Any;
 use std::error::Error;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, mem};
 
 use super::name::PipelineName;
 use crate::adaptive::LimitExceeded;
@@ -295,8 +295,8 @@ impl<E> CallError<E> {
     /// source of a [`Rejected`] must be `Send` and `Sync`.
     ///
     /// A rejection is converted with `From<Rejected>`, with the last attempt's error as its source.
-    /// An inner error is returned as it is, without its [`outcome`](Self::outcome) and
-    /// [`give_up_reason`](Self::give_up_reason).
+    /// An `anyhow::Error` gets the [`give_up_reason`](Self::give_up_reason) as its context. Any
+    /// other inner error is returned as it is.
     ///
     /// # Examples
     ///
@@ -321,7 +321,12 @@ impl<E> CallError<E> {
         E: From<Rejected> + Into<Box<dyn Error + Send + Sync>> + 'static,
     {
         match self {
-            Self::Inner(error, ..) => error,
+            Self::Inner(mut error, _, reason) => {
+                if let Some(error) = (&mut error as &mut dyn Any).downcast_mut() {
+                    add_give_up_reason(error, reason);
+                }
+                error
+            }
             Self::Rejected(rejected, last_error) => {
                 rejected.with_source(last_error.map(box_error)).into()
             }
@@ -369,6 +374,16 @@ impl<E> CallErrorExt<E> for CallError<E> {
             Self::Inner(error, outcome, _) => on_inner(error, outcome),
             Self::Rejected(rejected, last_error) => on_rejected(rejected, last_error),
         }
+    }
+}
+
+/// Gives `error` the message of a [`CallError`] as its context, if there is a `reason`. It still
+/// downcasts to the same types.
+fn add_give_up_reason(error: &mut anyhow::Error, reason: Option<GiveUpReason>) {
+    if reason.is_some() {
+        let message = CallError::Inner(&*error, Outcome::Unknown, reason).to_string();
+        let cause = mem::replace(error, anyhow::Error::msg(""));
+        *error = cause.context(message);
     }
 }
 

@@ -453,7 +453,7 @@ where
         let summary = AttemptSummary {
             reached_service,
             is_rolled_back: false,
-            can_retry: self.attempt_factory.can_retry(),
+            can_retry: self.consults_retry_policy(shared),
         };
         let retry_after = attempt_result.retry_after;
         let next = if attempt_result.result.is_ok() && self.state.permits.is_streamed() {
@@ -493,7 +493,7 @@ where
         let summary = AttemptSummary {
             reached_service,
             is_rolled_back: reached_service && self.attempt_factory.is_rolled_back(),
-            can_retry: self.attempt_factory.can_retry(),
+            can_retry: self.consults_retry_policy(shared),
         };
 
         let next = self.state.on_rejection(shared, rejection, summary);
@@ -511,6 +511,12 @@ where
                 None
             }
         }
+    }
+
+    /// Returns whether a failed attempt is passed to the retry policy. A factory need not copy the
+    /// request of the last attempt, after which the policy only says why it gives up.
+    fn consults_retry_policy(&self, shared: &Shared) -> bool {
+        self.attempt_factory.can_retry() || !self.state.may_retry(shared)
     }
 
     /// Cancels the attempts in flight, and returns whether any of them reached the service.

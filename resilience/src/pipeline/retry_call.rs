@@ -108,8 +108,10 @@ impl<F, P> RetryCall<F, P> {
     }
 
     /// Sets the delays between attempts. Default: exponential from 100 ms to 5 s, with full jitter.
+    ///
+    /// A backoff that is not [valid](Backoff::validate) is logged as an error, and not used.
     pub fn backoff(mut self, backoff: Backoff) -> Self {
-        self.limits.retry = self.limits.retry.backoff(backoff);
+        self.limits.set_backoff(backoff);
         self
     }
 
@@ -133,6 +135,14 @@ impl<F, P> RetryCall<F, P> {
 }
 
 impl Limits {
+    fn set_backoff(&mut self, backoff: Backoff) {
+        // Failing the call would turn a wrong delay into an outage.
+        match backoff.validate() {
+            Ok(()) => self.retry = self.retry.clone().backoff(backoff),
+            Err(error) => tracing::error!(%error, "`retry` ignores an invalid backoff"),
+        }
+    }
+
     fn into_pipeline(self) -> Pipeline {
         let mut builder = Pipeline::builder("").idempotent();
         if let Some(timeout) = self.timeout {

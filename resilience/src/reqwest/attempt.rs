@@ -30,7 +30,6 @@ impl<'a> MakeAttempt<Response, Error> for AttemptFactory<'a, '_> {
             .take()
             .expect("a request is stored whenever `can_retry` is true");
 
-        // Also copied before the last attempt, so that the retry policy reports why it gives up.
         self.request = request.try_clone();
         let pipeline = self.pipeline_name;
         if self.request.is_none() && may_retry() {

@@ -1,5 +1,6 @@
 //! Retries: idempotency, replay of the request, commitment and pushback.
 
+use std::error::Error;
 use std::time::Duration;
 
 use greenroom::resilience::Pipeline;
@@ -32,7 +33,10 @@ async fn attempts_are_numbered_and_limited_only_by_the_pipeline() {
         attempt.fail(Status::internal(previous.unwrap_or("0")));
     }
 
-    assert_eq!(call.error().await.message(), "5");
+    let status = call.error().await;
+    assert_eq!(status.message(), "5");
+    let reason = status.source().unwrap().to_string();
+    assert!(reason.ends_with("`max_attempts` is reached"), "{reason}");
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@ use std::fmt;
 
 use greenroom_resilience::Outcome;
 use greenroom_resilience::pipeline::{CallError, Rejected};
+use greenroom_resilience::retry::GiveUpReason;
 use greenroom_resilience::unstable::CallErrorExt;
 use thiserror::Error;
 
@@ -15,11 +16,12 @@ use crate::refs::error::{AskError, SendError};
 /// The error provides the [`cause`](Self::cause) and the combined [`outcome`](Self::outcome) of all
 /// attempts. If the message was never enqueued, for example because a policy rejected the call,
 /// [`into_message`](Self::into_message) returns it. The `Reply` in a returned message is no longer
-/// connected to a caller.
+/// connected to a caller. If the retry policy gave up, the error's text says why.
 #[derive(Clone)]
 pub struct GuardedError<M> {
     cause: GuardedCause,
     outcome: Outcome,
+    give_up_reason: Option<GiveUpReason>,
     message: Option<M>,
 }
 
@@ -47,6 +49,7 @@ impl<M> GuardedError<M> {
         Self {
             cause,
             outcome,
+            give_up_reason: None,
             message,
         }
     }
@@ -56,6 +59,7 @@ impl<M> GuardedError<M> {
     where
         E: Into<GuardedCause>,
     {
+        let give_up_reason = error.give_up_reason();
         let (outcome, cause) = error.fold(
             |error, outcome| {
                 let cause: GuardedCause = error.into();
@@ -71,7 +75,10 @@ impl<M> GuardedError<M> {
             },
         );
 
-        Self::new(cause, outcome, message)
+        Self {
+            give_up_reason,
+            ..Self::new(cause, outcome, message)
+        }
     }
 
     /// Returns the cause of the failure.
@@ -105,7 +112,10 @@ impl<M> GuardedError<M> {
     /// Drops the message from the error, so that `?` works even if `M` is not `Sync`.
     #[must_use]
     pub fn without_message(self) -> GuardedError<()> {
-        GuardedError::new(self.cause, self.outcome, None)
+        GuardedError {
+            give_up_reason: self.give_up_reason,
+            ..GuardedError::new(self.cause, self.outcome, None)
+        }
     }
 }
 
@@ -134,7 +144,11 @@ impl From<AskError> for GuardedCause {
 
 impl<M> fmt::Display for GuardedError<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.cause.fmt(f)
+        match &self.cause {
+            // A rejection's own message has the reason.
+            GuardedCause::Rejected(rejected) => rejected.fmt(f),
+            cause => CallError::Inner(cause, self.outcome, self.give_up_reason).fmt(f),
+        }
     }
 }
 
@@ -144,6 +158,7 @@ impl<M> fmt::Debug for GuardedError<M> {
         f.debug_struct("GuardedError")
             .field("cause", &self.cause)
             .field("outcome", &self.outcome)
+            .field("give_up_reason", &self.give_up_reason)
             .finish_non_exhaustive()
     }
 }

@@ -50,6 +50,7 @@ async fn message_is_returned_when_all_attempts_are_refused() {
         .unwrap_err();
     assert_eq!(start.elapsed(), ms(30), "expected four attempts");
     assert!(matches!(ask_error(&error), AskError::Full));
+    assert!(error.to_string().ends_with("`max_attempts` is reached"));
     assert_eq!(error.outcome(), Outcome::Refused);
     assert!(matches!(error.into_message(), Some(ShopMsg::Count(_))));
 }

@@ -106,7 +106,10 @@ impl Failure {
     pub(super) fn from_channel_error(error: BoxError, classify: &ClassifyCode) -> Self {
         let status = match error.downcast::<Status>() {
             // A layer between the pipeline and the transport answered in place of the server.
-            Ok(status) if status.source().is_none() => return Self::from_status(*status, classify),
+            // If that is another pipeline, the source only says why it gave up.
+            Ok(status) if causes(&status).all(<dyn Error>::is::<CallError<Status>>) => {
+                return Self::from_status(*status, classify);
+            }
             Ok(status) => *status,
             Err(error) => Status::from_error(error),
         };

@@ -83,6 +83,17 @@ async fn last_error_survives_several_rejected_retries() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn flattened_anyhow_error_says_why_it_was_not_retried() {
+    let with_anyhow = async || anyhow::Ok(request().await?);
+    let pipeline = retrying().build().unwrap();
+
+    let error = pipeline.call(with_anyhow).await.unwrap_err().flatten();
+    let expected = "request failed; no further attempt, because `max_attempts` is reached";
+    assert_eq!(error.to_string(), expected);
+    assert!(error.is::<AppError>());
+}
+
+#[tokio::test(start_paused = true)]
 async fn flatten_keeps_chain_of_anyhow_and_boxed_errors() {
     let with_anyhow = async || anyhow::Ok(request().await?);
     let error = opening()

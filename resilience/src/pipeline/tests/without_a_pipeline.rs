@@ -50,6 +50,20 @@ async fn retry_stops_at_its_attempts_or_at_an_error_that_is_not_selected() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn invalid_backoff_is_logged_and_does_not_retry_at_once() {
+    let logs = Logs::capture(Filter::Target("greenroom_resilience::pipeline::retry_call"));
+    let start = Instant::now();
+    let call = retry(|| ready(ServiceResult::Err("down")))
+        .backoff(Backoff::exponential(ms(0)..=ms(10)))
+        .max_attempts(10);
+
+    assert!(call.await.is_err());
+    assert!(start.elapsed() > ms(100));
+    let lines = logs.take();
+    assert!(lines[0].contains("must be greater than zero"), "{lines:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn timeout_covers_all_attempts_and_delays() {
     let start = Instant::now();
     let call = retry(pending::<ServiceResult>)

@@ -1,6 +1,7 @@
 //! Tests for request cloning and per-request call options.
 
 use super::*;
+use crate::retry::GiveUpReason;
 
 /// A request that counts how often it is cloned.
 #[derive(Debug)]
@@ -137,12 +138,17 @@ async fn call_options_are_derived_per_request() {
     });
 
     let service = ServiceBuilder::new().layer(layer).service(inner);
-    for (method, expected) in [("GET", 3), ("POST", 1)] {
+    let cases = [
+        ("GET", 3, GiveUpReason::AttemptsExhausted),
+        ("POST", 1, GiveUpReason::NotRetryable),
+    ];
+    for (method, expected, reason) in cases {
         calls.set(0);
         let result = service.clone().oneshot(method).await;
         let error = result.unwrap_err();
         assert_eq!(error.inner(), Some(&"lost"));
         assert_eq!(error.outcome(), Outcome::Unknown);
+        assert_eq!(error.give_up_reason(), Some(reason));
         assert_eq!(calls.get(), expected, "{method}");
     }
 }
