@@ -178,7 +178,9 @@ impl Backend {
         Box::pin(async move {
             let is_new = match &self.providers.logs {
                 Logs::Raft(raft) => raft.is_new(LogId::Application(name)).await?,
-                _ => false,
+                #[cfg(feature = "etcd")]
+                Logs::Etcd(_) => false,
+                Logs::None => false,
             };
 
             if is_new {
