@@ -38,22 +38,22 @@ const MAX_REQUEST_ID_LEN: usize = 256;
 
 /// A handle to all durable entities of type `E`, on whichever node they run. Cheap to clone.
 pub struct DurableEntities<E> {
-    pub(in crate::durable) runtime: EntityRuntime,
+    pub(crate) runtime: EntityRuntime,
     entity: PhantomData<fn(E)>,
 }
 
 /// A reference to one durable entity. It has a method for each handler, which returns a [`Call`].
 pub struct EntityRef<E> {
-    pub(in crate::durable) target: Target,
+    pub(crate) target: Target,
     entity: PhantomData<fn(E)>,
 }
 
 /// An entity of any type.
 #[derive(Clone)]
-pub(in crate::durable) struct Target {
+pub(crate) struct Target {
     /// `None` in a unit test.
-    pub(in crate::durable) runtime: Option<EntityRuntime>,
-    pub(in crate::durable) key: Result<SmolStr, CodecError>,
+    pub(crate) runtime: Option<EntityRuntime>,
+    pub(crate) key: Result<SmolStr, CodecError>,
 }
 
 /// The future of a command to a durable entity, which resolves to the handler's reply once its
@@ -89,7 +89,7 @@ struct Unsent {
 }
 
 impl<E: DurableEntity> DurableEntities<E> {
-    pub(in crate::durable) fn new(runtime: &EntityRuntime) -> Self {
+    pub(crate) fn new(runtime: &EntityRuntime) -> Self {
         let runtime = runtime.clone();
         let entity = PhantomData;
         Self { runtime, entity }
@@ -117,7 +117,7 @@ impl<E: DurableEntity> EntityContext<E> {
 }
 
 impl<E: DurableEntity> EntityRef<E> {
-    pub(in crate::durable) fn new(runtime: Option<EntityRuntime>, key: &E::Key) -> Self {
+    pub(crate) fn new(runtime: Option<EntityRuntime>, key: &E::Key) -> Self {
         let key = key_text(key).map(SmolStr::from);
         let entity = PhantomData;
         Self {
@@ -265,7 +265,7 @@ impl Unsent {
 
 /// What is known when a request is sent.
 #[derive(Clone, Copy)]
-pub(in crate::durable) struct Attempt {
+pub(crate) struct Attempt {
     /// The time until the caller gives up.
     remaining: Duration,
     /// The latest epoch of the entity's shard that the caller has heard of, or 0.
@@ -276,7 +276,7 @@ pub(in crate::durable) struct Attempt {
 
 impl Target {
     /// Sends requests until one is answered or the time is up.
-    pub(in crate::durable) async fn call<T: Send + 'static>(
+    pub(crate) async fn call<T: Send + 'static>(
         &self,
         entity_type: &str,
         timeout: Duration,

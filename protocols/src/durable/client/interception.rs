@@ -12,7 +12,7 @@ use crate::durable::runtime::EntityRuntime;
 use crate::durable::wire::{Command, Delivery, Request};
 
 /// Returns whether it keeps the attempt, which is then not sent.
-pub(in crate::durable) type Interceptor = dyn Fn(InterceptedAttempt) -> bool + Send + Sync;
+pub(crate) type Interceptor = dyn Fn(InterceptedAttempt) -> bool + Send + Sync;
 
 /// One attempt of a call or a delivery. It does not refer to its node, so it outlasts a crash.
 #[derive(Debug)]
@@ -73,12 +73,7 @@ impl EntityRuntime {
 
 /// Returns whether `interceptor` keeps a copy of `request`, if that is one to an entity.
 #[cold]
-pub(in crate::durable) fn offer(
-    interceptor: &Interceptor,
-    name: &str,
-    key: &str,
-    request: &dyn Any,
-) -> bool {
+pub(crate) fn offer(interceptor: &Interceptor, name: &str, key: &str, request: &dyn Any) -> bool {
     let content = match request.downcast_ref::<Request>() {
         Some(Request::Command(command, _)) => Content::Command(command.clone()),
         Some(Request::Deliver(delivery, _)) => Content::Delivery(delivery.clone()),

@@ -148,7 +148,7 @@ impl EntityRuntime {
     }
 
     /// Returns the entity types of the cluster. An outdated list would hide parked messages.
-    pub(in crate::durable) async fn entity_types(&self) -> Result<BTreeSet<String>, CommandError> {
+    pub(crate) async fn entity_types(&self) -> Result<BTreeSet<String>, CommandError> {
         let sharding = self.sharding();
         let deadline = Instant::now() + DEFAULT_TIMEOUT;
         loop {

@@ -42,7 +42,7 @@ type Answer = Result<Updates, CommandError>;
 /// The type and the key of an entity.
 type EntityId = (&'static str, String);
 
-pub(in crate::durable) struct Polls {
+pub(crate) struct Polls {
     /// Has an entry only while a task polls the entity.
     entities: Mutex<BTreeMap<EntityId, Polled>>,
     shards: Vec<Semaphore>,
@@ -82,7 +82,7 @@ struct SharedPoll {
 }
 
 impl Polls {
-    pub(in crate::durable) fn new(shard_count: u32) -> Self {
+    pub(crate) fn new(shard_count: u32) -> Self {
         let shards = (0..shard_count).map(|_| Semaphore::new(MAX_RESENT_PER_SHARD));
         Self {
             entities: Mutex::default(),
@@ -94,11 +94,7 @@ impl Polls {
 impl EntityRuntime {
     /// Returns what follows the revision `after` of `entity`, or its state if that is `None`. If
     /// nothing changes for a while, it returns no events.
-    pub(in crate::durable) async fn poll_entity(
-        &self,
-        entity: EntityId,
-        after: Option<u64>,
-    ) -> Answer {
+    pub(crate) async fn poll_entity(&self, entity: EntityId, after: Option<u64>) -> Answer {
         let mut receiver = self.join_poll(entity, after);
         let answer = receiver.wait_for(Option::is_some).await;
         let stopped = || Err(CommandError::Unavailable("the node has stopped".to_owned()));

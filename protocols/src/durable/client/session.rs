@@ -21,8 +21,8 @@ use crate::durable::schedule::millis;
 use crate::durable::store::records::CallId;
 use crate::durable::wire::Finished;
 
-pub(in crate::durable) struct Session {
-    pub(in crate::durable) id: u64,
+pub(crate) struct Session {
+    pub(crate) id: u64,
     started_at: Instant,
     calls: Mutex<Calls>,
 }
@@ -44,16 +44,16 @@ struct Resent {
 }
 
 /// A call that may be sent again until this is dropped.
-pub(in crate::durable) struct OpenCall {
+pub(crate) struct OpenCall {
     session: Arc<Session>,
-    pub(in crate::durable) id: CallId,
+    pub(crate) id: CallId,
     /// What was finished when the call began.
-    pub(in crate::durable) finished: Finished,
-    pub(in crate::durable) attempts: u32,
+    pub(crate) finished: Finished,
+    pub(crate) attempts: u32,
 }
 
 impl Session {
-    pub(in crate::durable) fn new(id: u64) -> Arc<Self> {
+    pub(crate) fn new(id: u64) -> Arc<Self> {
         Arc::new(Self {
             id,
             started_at: Instant::now(),
@@ -61,7 +61,7 @@ impl Session {
         })
     }
 
-    pub(in crate::durable) fn open(self: &Arc<Self>, timeout: Duration) -> OpenCall {
+    pub(crate) fn open(self: &Arc<Self>, timeout: Duration) -> OpenCall {
         let now = self.started_at.elapsed();
         let mut calls = self.calls.lock();
         if let Some(resent) = calls.resent.take_if(|it| it.latest_deadline < millis(now)) {

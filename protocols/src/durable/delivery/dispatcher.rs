@@ -59,8 +59,8 @@ struct Path {
 
 /// The identity of a link.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(in crate::durable) struct LinkId {
-    pub(in crate::durable) to: Address,
+pub(crate) struct LinkId {
+    pub(crate) to: Address,
     path: Path,
 }
 
@@ -77,8 +77,8 @@ struct Channel {
 }
 
 #[derive(Debug)]
-pub(in crate::durable) struct Turn {
-    pub(in crate::durable) route: Arc<Route>,
+pub(crate) struct Turn {
+    pub(crate) route: Arc<Route>,
     path: Path,
     ticket: u64,
 }
@@ -127,9 +127,9 @@ struct Backlog {
 
 /// The messages that are sent to one recipient in one request.
 #[derive(Debug)]
-pub(in crate::durable) struct DeliveryBatch {
-    pub(in crate::durable) link: LinkId,
-    pub(in crate::durable) channels: Vec<(Turn, Vec<Pending>)>,
+pub(crate) struct DeliveryBatch {
+    pub(crate) link: LinkId,
+    pub(crate) channels: Vec<(Turn, Vec<Pending>)>,
 }
 
 impl DeliveryBatch {
@@ -142,7 +142,7 @@ impl DeliveryBatch {
 
 /// What the completion of a batch means for the store.
 #[derive(Debug)]
-pub(in crate::durable) enum Effect {
+pub(crate) enum Effect {
     Delivered(Arc<Route>, Position),
     /// The saga that the message starts exists already, which its sender wants to learn.
     Duplicate(Arc<Route>, Pending),
@@ -159,14 +159,14 @@ pub(in crate::durable) enum Effect {
 
 /// What becomes of the first message of a channel that is no longer parked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::durable) enum Continuation {
+pub(crate) enum Continuation {
     Retry,
     /// Its stored body has lost its command, and is read again.
     Empty,
     Remove,
 }
 
-pub(in crate::durable) struct MessageDispatcher {
+pub(crate) struct MessageDispatcher {
     config: DurableConfig,
     partitions: Partitions,
     // Nothing depends on the order of the hash maps.
@@ -182,11 +182,7 @@ pub(in crate::durable) struct MessageDispatcher {
 }
 
 impl MessageDispatcher {
-    pub(in crate::durable) fn new(
-        config: DurableConfig,
-        partitions: &Partitions,
-        seed: u64,
-    ) -> Self {
+    pub(crate) fn new(config: DurableConfig, partitions: &Partitions, seed: u64) -> Self {
         Self {
             config,
             partitions: partitions.clone(),
@@ -203,12 +199,7 @@ impl MessageDispatcher {
     }
 
     /// Adds a durable message or a due timer. A timer that is already here is ignored.
-    pub(in crate::durable) fn insert(
-        &mut self,
-        route: Route,
-        mut pending: Pending,
-        is_parked: bool,
-    ) {
+    pub(crate) fn insert(&mut self, route: Route, mut pending: Pending, is_parked: bool) {
         let channel = self.channels.get_mut(&route);
         let path = Path {
             from: self.partitions.of_shard(route.shard),
@@ -278,7 +269,7 @@ impl MessageDispatcher {
     }
 
     /// Removes the first message of a channel, and the channel if that was its last one.
-    pub(in crate::durable) fn remove_first(&mut self, route: &Route) -> Option<Position> {
+    pub(crate) fn remove_first(&mut self, route: &Route) -> Option<Position> {
         let channel = self.channels.get_mut(route)?;
         let pending = channel.queue.pop_front()?;
         let backlog = &mut self.backlogs[channel.path.to];
@@ -308,7 +299,7 @@ impl MessageDispatcher {
     }
 
     /// Removes the channels of the shards that this node has lost.
-    pub(in crate::durable) fn remove_shards(&mut self, is_lost: impl Fn(u32) -> bool) {
+    pub(crate) fn remove_shards(&mut self, is_lost: impl Fn(u32) -> bool) {
         let lost = self.channels.keys().filter(|route| is_lost(route.shard));
         for route in lost.cloned().collect::<Vec<_>>() {
             while self.remove_first(&route).is_some() {}
@@ -316,7 +307,7 @@ impl MessageDispatcher {
     }
 
     /// Continues a parked channel.
-    pub(in crate::durable) fn unpark(&mut self, route: Route, continuation: Continuation) {
+    pub(crate) fn unpark(&mut self, route: Route, continuation: Continuation) {
         match continuation {
             Continuation::Retry => {}
             Continuation::Empty => {
@@ -351,7 +342,7 @@ impl MessageDispatcher {
     ///
     /// A channel has half of its sender's share, so one that is parked leaves room for the others.
     /// Parked channels have a backlog of their own, so they hold up no other sender.
-    pub(in crate::durable) fn has_room(&self, route: &Route, factor: usize) -> bool {
+    pub(crate) fn has_room(&self, route: &Route, factor: usize) -> bool {
         let limit = self.config.max_backlog.saturating_mul(factor);
         let channel = self.channels.get(route);
         let backlog = &self.backlogs[self.partitions.of_recipient(&route.to)];
@@ -371,30 +362,30 @@ impl MessageDispatcher {
     }
 
     /// Returns whether any message or due timer of `sender` is undelivered.
-    pub(in crate::durable) fn has_sender(&self, sender: &str) -> bool {
+    pub(crate) fn has_sender(&self, sender: &str) -> bool {
         self.backlogs
             .iter()
             .any(|it| it.senders.contains_key(sender))
     }
 
     /// Returns the routes that have messages or timers, in no particular order.
-    pub(in crate::durable) fn routes(&self) -> impl Iterator<Item = &Arc<Route>> {
+    pub(crate) fn routes(&self) -> impl Iterator<Item = &Arc<Route>> {
         self.channels.keys()
     }
 
     /// Returns whether a message of `sender` is parked. It takes linear time.
-    pub(in crate::durable) fn has_parked(&self, sender: &str) -> bool {
+    pub(crate) fn has_parked(&self, sender: &str) -> bool {
         (self.channels.iter()).any(|(route, it)| it.is_parked && *route.sender == *sender)
     }
 
     /// Returns whether the last batch to the partition of `to` found its recipient unavailable.
-    pub(in crate::durable) fn is_unavailable(&self, to: &Address) -> bool {
+    pub(crate) fn is_unavailable(&self, to: &Address) -> bool {
         self.backlogs[self.partitions.of_recipient(to)].is_unavailable
     }
 
     /// Returns how many due timers to read from `partition`. Those that wait for a slow entity or
     /// for a retry do not count as ready, so they hold up no others.
-    pub(in crate::durable) fn timers_wanted(&self, partition: usize) -> usize {
+    pub(crate) fn timers_wanted(&self, partition: usize) -> usize {
         let backlog = &self.backlogs[partition];
         let window = self.config.max_concurrent_recipients.saturating_mul(2);
         let limit = self.config.max_backlog;
@@ -407,23 +398,23 @@ impl MessageDispatcher {
     }
 
     /// Returns the number of messages and due timers.
-    pub(in crate::durable) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.backlogs.iter().map(|it| it.messages + it.timers).sum()
     }
 
     /// Returns the first message of each channel and whether it is parked, in no particular order.
-    pub(in crate::durable) fn heads(&self) -> impl Iterator<Item = (&Route, &Pending, bool)> {
+    pub(crate) fn heads(&self) -> impl Iterator<Item = (&Route, &Pending, bool)> {
         let channels = self.channels.iter();
         channels.filter_map(|(route, it)| Some((&**route, it.queue.front()?, it.is_parked)))
     }
 
     /// Returns when a delay ends.
-    pub(in crate::durable) fn poll_timeout(&self) -> Option<Duration> {
+    pub(crate) fn poll_timeout(&self) -> Option<Duration> {
         self.delayed.first_key_value().map(|((at, _), _)| *at)
     }
 
     /// Returns the next batch to send. Each must be passed to [`complete`](Self::complete).
-    pub(in crate::durable) fn poll(&mut self, now: Duration) -> Option<DeliveryBatch> {
+    pub(crate) fn poll(&mut self, now: Duration) -> Option<DeliveryBatch> {
         while let Some(due) = self.delayed.first_entry().filter(|it| it.key().0 <= now) {
             let ready = due.remove();
             self.make_ready(ready);
@@ -489,7 +480,7 @@ impl MessageDispatcher {
     }
 
     /// Handles the receipts for `batch`, or `None` if its recipient was unavailable.
-    pub(in crate::durable) fn complete(
+    pub(crate) fn complete(
         &mut self,
         now: Duration,
         batch: DeliveryBatch,
@@ -526,7 +517,7 @@ impl MessageDispatcher {
     }
 
     /// Returns for how many attempts in a row the recipient of a link has been unavailable.
-    pub(in crate::durable) fn outages(&self, id: &LinkId) -> u32 {
+    pub(crate) fn outages(&self, id: &LinkId) -> u32 {
         self.links.get(id).map_or(0, |link| link.outages)
     }
 

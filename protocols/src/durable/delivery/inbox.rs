@@ -40,20 +40,20 @@ const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// An entity that sends messages, or the one that stands for a partition of sagas.
 #[derive(Clone, Copy)]
-pub(in crate::durable) struct Sender<'a> {
-    pub(in crate::durable) entity_type: &'a str,
-    pub(in crate::durable) key: &'a str,
+pub(crate) struct Sender<'a> {
+    pub(crate) entity_type: &'a str,
+    pub(crate) key: &'a str,
 }
 
 impl<'a> Sender<'a> {
-    pub(in crate::durable) const fn new(entity_type: &'a str, key: &'a str) -> Self {
+    pub(crate) const fn new(entity_type: &'a str, key: &'a str) -> Self {
         Self { entity_type, key }
     }
 }
 
 impl HostedType {
     /// Starts to read the record `key` of an inbox.
-    pub(in crate::durable) fn read_inbox(
+    pub(crate) fn read_inbox(
         &self,
         ownership: Ownership,
         key: Vec<u8>,
@@ -64,7 +64,7 @@ impl HostedType {
 
     /// Returns whether an attempt that has found no record must be ignored, because it may have had
     /// one. `record` is what it would store.
-    pub(in crate::durable) async fn is_obsolete(
+    pub(crate) async fn is_obsolete(
         &self,
         ownership: Ownership,
         sender: Sender<'_>,
@@ -110,7 +110,7 @@ impl HostedType {
     }
 
     /// Adds the next check of the record `key` in the inbox of `entity` to `commit`.
-    pub(in crate::durable) fn schedule_cleanup(
+    pub(crate) fn schedule_cleanup(
         &self,
         commit: &mut Commit,
         ownership: Ownership,
@@ -132,7 +132,7 @@ impl HostedType {
     }
 
     /// Carries out the checks of the inbox of `entity` that are due. Each channel has one.
-    pub(in crate::durable) async fn clean_up(
+    pub(crate) async fn clean_up(
         &self,
         entity: &str,
         channels: Vec<Messages>,
@@ -181,7 +181,7 @@ impl HostedType {
     }
 
     /// Returns the commit that removes the checked record, or else schedules its next check.
-    pub(in crate::durable) async fn finish_cleanup(
+    pub(crate) async fn finish_cleanup(
         &self,
         ownership: Ownership,
         entity: &Arc<str>,

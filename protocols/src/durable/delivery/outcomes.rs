@@ -37,7 +37,7 @@ impl HostedType {
     }
 
     /// Adds an outcome for `entity` to `commit`. It is retried and parked by itself.
-    pub(in crate::durable) fn enqueue_outcome(
+    pub(crate) fn enqueue_outcome(
         &self,
         commit: &mut Commit,
         ownership: Ownership,
@@ -64,7 +64,7 @@ impl HostedType {
     }
 
     /// Tells `sender` that its `message` gets no answer, if it waits for one.
-    pub(in crate::durable) fn enqueue_error(
+    pub(crate) fn enqueue_error(
         &self,
         commit: &mut Commit,
         ownership: Ownership,

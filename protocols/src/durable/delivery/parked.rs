@@ -17,7 +17,7 @@ impl HostedType {
     ///
     /// An earlier attempt may still be on its way. So an entity is sent an empty message in its
     /// place, after which it takes that attempt for a repeat.
-    pub(in crate::durable) async fn discard(
+    pub(crate) async fn discard(
         &self,
         ownership: Ownership,
         position: Position,

@@ -22,7 +22,7 @@ pub(super) struct UnreadSpan {
 }
 
 /// The queues of the open shards. Times are in milliseconds since the Unix epoch.
-pub(in crate::durable) struct ShardQueues {
+pub(crate) struct ShardQueues {
     shards: BTreeMap<u32, ShardQueue>,
     /// One for each partition of the store.
     readers: Vec<TimerReader>,
@@ -77,14 +77,14 @@ pub(super) struct DueTimers {
 }
 
 impl ShardQueues {
-    pub(in crate::durable) fn new(partitions: &Partitions) -> Self {
+    pub(crate) fn new(partitions: &Partitions) -> Self {
         Self {
             shards: BTreeMap::new(),
             readers: partitions.defaults(),
         }
     }
 
-    pub(in crate::durable) fn open(
+    pub(crate) fn open(
         &mut self,
         ownership: Ownership,
         partition: usize,
@@ -104,24 +104,24 @@ impl ShardQueues {
         self.shards.insert(ownership.shard, queue);
     }
 
-    pub(in crate::durable) fn remove_shard(&mut self, shard: u32) {
+    pub(crate) fn remove_shard(&mut self, shard: u32) {
         self.shards.remove(&shard);
     }
 
-    pub(in crate::durable) fn park(&mut self, shard: u32, position: Position) {
+    pub(crate) fn park(&mut self, shard: u32, position: Position) {
         if let Some(queue) = self.shards.get_mut(&shard) {
             queue.parked.insert(position);
         }
     }
 
     /// Returns whether the entry at `position` was parked.
-    pub(in crate::durable) fn unpark(&mut self, shard: u32, position: Position) -> bool {
+    pub(crate) fn unpark(&mut self, shard: u32, position: Position) -> bool {
         let queue = self.shards.get_mut(&shard);
         queue.is_some_and(|it| it.parked.remove(&position))
     }
 
     /// Sets or removes the retry of the entry at `position`, and returns whether it had one.
-    pub(in crate::durable) fn set_retry(
+    pub(crate) fn set_retry(
         &mut self,
         shard: u32,
         position: Position,
@@ -144,17 +144,17 @@ impl ShardQueues {
         queue.is_some_and(|it| it.parked.contains(&position))
     }
 
-    pub(in crate::durable) fn parked_count(&self) -> usize {
+    pub(crate) fn parked_count(&self) -> usize {
         self.shards.values().map(|it| it.parked.len()).sum()
     }
 
     /// Returns the first due time in `shard` that has not been read.
-    pub(in crate::durable) fn next_due(&self, shard: u32) -> Option<u64> {
+    pub(crate) fn next_due(&self, shard: u32) -> Option<u64> {
         Some(self.shards.get(&shard)?.unread.first()?.first.due)
     }
 
     /// Notes a durable timer, and returns whether the reader of its partition must wake up.
-    pub(in crate::durable) fn add_timer(&mut self, shard: u32, position: Position) -> bool {
+    pub(crate) fn add_timer(&mut self, shard: u32, position: Position) -> bool {
         let Some(queue) = self.shards.get_mut(&shard) else {
             return false;
         };

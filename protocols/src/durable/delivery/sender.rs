@@ -34,7 +34,7 @@ const PATIENCE: u32 = 4;
 type Sent = (DeliveryBatch, Result<Vec<Receipt>, Refusal>);
 
 impl HostedType {
-    pub(in crate::durable) async fn run_delivery(self: Arc<Self>) -> Infallible {
+    pub(crate) async fn run_delivery(self: Arc<Self>) -> Infallible {
         let mut running = FuturesUnordered::new();
         loop {
             let now = self.uptime();
@@ -72,12 +72,7 @@ impl HostedType {
     }
 
     /// Passes an entry from the store to the dispatcher, with the failures that it has had.
-    pub(in crate::durable) fn dispatch_stored(
-        &self,
-        state: &mut State,
-        route: Route,
-        pending: Pending,
-    ) {
+    pub(crate) fn dispatch_stored(&self, state: &mut State, route: Route, pending: Pending) {
         let is_parked = state.queues.is_parked(route.shard, pending.position);
         let retry = state
             .queues

@@ -19,14 +19,14 @@ use crate::durable::wire::Refusal;
 use crate::host::Retry;
 
 /// The longest sleep before a timer, because a step of the wall clock causes no event.
-pub(in crate::durable) const CLOCK_CHECK_INTERVAL: u64 = 1_000;
+pub(crate) const CLOCK_CHECK_INTERVAL: u64 = 1_000;
 
 /// How far ahead the next timer is sought first, in milliseconds. A store looks beyond the record
 /// that it returns, and would pass all cancelled timers that follow it.
 const LOOKAHEAD: u64 = 60_000;
 
 impl HostedType {
-    pub(in crate::durable) async fn run_timers(self: Arc<Self>, partition: usize) -> Infallible {
+    pub(crate) async fn run_timers(self: Arc<Self>, partition: usize) -> Infallible {
         let mut retry = Retry::new(RETRY_DELAYS, self.runtime.system());
         loop {
             let now = self.wall_time();

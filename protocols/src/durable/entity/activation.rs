@@ -38,7 +38,7 @@ pub(super) const PAGE_LEN: u64 = 512;
 
 /// What has caused a command.
 #[derive(Clone, Copy)]
-pub(in crate::durable) enum Origin<'a> {
+pub(crate) enum Origin<'a> {
     Call {
         /// The request ID that the caller has set.
         request_id: Option<&'a str>,
@@ -56,7 +56,7 @@ pub(in crate::durable) enum Origin<'a> {
 
 impl Origin<'_> {
     /// Creates the span of a handler. A timer starts a new trace, because it can fire days later.
-    pub(in crate::durable) fn span(self, host: &HostedType, key: &str) -> Span {
+    pub(crate) fn span(self, host: &HostedType, key: &str) -> Span {
         let tracer = host.tracer();
         let entity_type = &*host.name;
         if !tracer.is_enabled() {
@@ -78,14 +78,14 @@ impl Origin<'_> {
     }
 }
 
-pub(in crate::durable) struct Activation {
-    pub(in crate::durable) instance: Box<dyn AnyInstance>,
+pub(crate) struct Activation {
+    pub(crate) instance: Box<dyn AnyInstance>,
     /// The number of events, or of changes to a state without events. A deletion counts as one.
-    pub(in crate::durable) revision: u64,
-    pub(in crate::durable) marks: Marks,
+    pub(crate) revision: u64,
+    pub(crate) marks: Marks,
     /// The hash of the stored state, if it has no events.
     digest: [u64; 2],
-    pub(in crate::durable) followers: Followers,
+    pub(crate) followers: Followers,
 }
 
 pub(super) enum Loaded {
@@ -97,7 +97,7 @@ pub(super) enum Loaded {
 }
 
 /// What changes in memory once a commit has been accepted.
-pub(in crate::durable) struct Prepared {
+pub(crate) struct Prepared {
     revision: u64,
     marks: Marks,
     digest: [u64; 2],
@@ -106,9 +106,7 @@ pub(in crate::durable) struct Prepared {
     updates: Option<Updates>,
 }
 
-pub(in crate::durable) fn run_user_code<T>(
-    code: impl FnOnce() -> Result<T, CodecError>,
-) -> Result<T, Refusal> {
+pub(crate) fn run_user_code<T>(code: impl FnOnce() -> Result<T, CodecError>) -> Result<T, Refusal> {
     Ok(catch_panic(code).map_err(Refusal::failed)??)
 }
 
@@ -219,7 +217,7 @@ impl Activation {
     }
 
     /// Runs the handler of `command`. Its changes stay in the scope.
-    pub(in crate::durable) async fn run(
+    pub(crate) async fn run(
         &mut self,
         link: HostLink,
         command: &[u8],
@@ -279,12 +277,12 @@ impl Activation {
     }
 
     /// Drops the changes that were not committed, and returns whether the state is still valid.
-    pub(in crate::durable) fn discard_changes(&mut self) -> bool {
+    pub(crate) fn discard_changes(&mut self) -> bool {
         !take(self.instance.scope().changes.get_mut()).is_dirty
     }
 
     /// Adds the records for the changes of a handler to `commit`.
-    pub(in crate::durable) fn prepare(
+    pub(crate) fn prepare(
         &mut self,
         host: &HostedType,
         ownership: Ownership,
@@ -437,7 +435,7 @@ impl Activation {
 
     /// Adds a snapshot to `commit` if one is due. If it does not fit, returns the commits that
     /// store it afterward. Without a snapshot, loading is only slower.
-    pub(in crate::durable) fn add_snapshot(
+    pub(crate) fn add_snapshot(
         &mut self,
         host: &HostedType,
         key: &Arc<str>,
@@ -485,10 +483,7 @@ impl Activation {
     }
 
     /// Makes an accepted commit part of the state. Returns the responses to subscribers.
-    pub(in crate::durable) fn finish(
-        &mut self,
-        prepared: Prepared,
-    ) -> Vec<(Response<Updates>, Updates)> {
+    pub(crate) fn finish(&mut self, prepared: Prepared) -> Vec<(Response<Updates>, Updates)> {
         self.revision = prepared.revision;
         self.digest = prepared.digest;
         self.marks = prepared.marks;

@@ -51,7 +51,7 @@ const MAX_REPLY_SIZE: usize = 4_000_000;
 /// The most events in one response to a subscriber.
 const MAX_UPDATES: usize = 256;
 
-pub(in crate::durable) struct EntityActor {
+pub(crate) struct EntityActor {
     pub(super) host: Arc<HostedType>,
     pub(super) key: Arc<str>,
     /// The claim of the shard under which the other fields are valid.
@@ -146,7 +146,7 @@ impl Actor for EntityActor {
 }
 
 impl EntityActor {
-    pub(in crate::durable) fn new(host: &Arc<HostedType>, key: &str) -> Self {
+    pub(crate) fn new(host: &Arc<HostedType>, key: &str) -> Self {
         let shard = host.runtime.sharding().shard_of(key);
         Self {
             host: Arc::clone(host),

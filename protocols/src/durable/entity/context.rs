@@ -29,7 +29,7 @@ use crate::journal::cluster_id_of;
 pub(super) const MAX_NAME_LEN: usize = 128;
 
 /// The encoded events of a command, which usually has one.
-pub(in crate::durable) type Events = SmallVec<[Vec<u8>; 1]>;
+pub(crate) type Events = SmallVec<[Vec<u8>; 1]>;
 
 /// The state of a durable entity, and the changes that the current command makes.
 ///
@@ -37,51 +37,51 @@ pub(in crate::durable) type Events = SmallVec<[Vec<u8>; 1]>;
 /// commit, or none if it returns an `Err` or panics. If a change is invalid, for example because
 /// an event cannot be encoded, the command fails in the same way, and its caller gets the reason.
 pub struct EntityContext<E: DurableEntity> {
-    pub(in crate::durable) key: E::Key,
-    pub(in crate::durable) state: E::State,
-    pub(in crate::durable) scope: Scope,
+    pub(crate) key: E::Key,
+    pub(crate) state: E::State,
+    pub(crate) scope: Scope,
 }
 
 /// What connects a running handler to the shard of its entity.
-pub(in crate::durable) struct HostLink {
-    pub(in crate::durable) host: Arc<HostedType>,
-    pub(in crate::durable) ownership: Ownership,
+pub(crate) struct HostLink {
+    pub(crate) host: Arc<HostedType>,
+    pub(crate) ownership: Ownership,
     /// The write with the entity's last commit.
-    pub(in crate::durable) last_write: AwaitedWrite,
+    pub(crate) last_write: AwaitedWrite,
 }
 
 /// The part of a context that does not depend on the entity's type.
 #[derive(Default)]
-pub(in crate::durable) struct Scope {
+pub(crate) struct Scope {
     /// `None` in a unit test.
-    pub(in crate::durable) link: Option<HostLink>,
+    pub(crate) link: Option<HostLink>,
     /// In milliseconds since the Unix epoch.
-    pub(in crate::durable) now: u64,
-    pub(in crate::durable) tick: Option<Box<Tick>>,
+    pub(crate) now: u64,
+    pub(crate) tick: Option<Box<Tick>>,
     /// The committed timers.
-    pub(in crate::durable) timers: BTreeMap<String, Position>,
+    pub(crate) timers: BTreeMap<String, Position>,
     /// The committed tasks.
     pub(super) pending_tasks: PendingTasks,
     /// Set while the handler of an outcome runs.
     pub(super) outcome: Option<Box<StoredOutcome>>,
     /// Shared, so that the arguments of a message can borrow from the state.
-    pub(in crate::durable) changes: Mutex<Changes>,
+    pub(crate) changes: Mutex<Changes>,
 }
 
 #[derive(Default)]
-pub(in crate::durable) struct Changes {
-    pub(in crate::durable) events: Events,
+pub(crate) struct Changes {
+    pub(crate) events: Events,
     /// Whether the state in memory may differ from the committed one.
-    pub(in crate::durable) is_dirty: bool,
+    pub(crate) is_dirty: bool,
     /// Whether the entity is deleted after `events`.
-    pub(in crate::durable) is_deleted: bool,
-    pub(in crate::durable) messages: Vec<(Address, Body)>,
+    pub(crate) is_deleted: bool,
+    pub(crate) messages: Vec<(Address, Body)>,
     /// The timers that are set or cancelled, in order and each once.
-    pub(in crate::durable) timers: Vec<(String, Option<Body>)>,
+    pub(crate) timers: Vec<(String, Option<Body>)>,
     pub(super) task_changes: Option<Box<TaskChanges>>,
-    pub(in crate::durable) error: Option<Failure>,
+    pub(crate) error: Option<Failure>,
     /// Whether the error is that this node lacks some sagas, which it may be about to start.
-    pub(in crate::durable) lacks_sagas: bool,
+    pub(crate) lacks_sagas: bool,
 }
 
 impl Scope {
@@ -132,13 +132,13 @@ impl Scope {
 }
 
 impl Changes {
-    pub(in crate::durable) fn set_timer(&mut self, name: &str, body: Option<Body>) {
+    pub(crate) fn set_timer(&mut self, name: &str, body: Option<Body>) {
         self.timers.retain(|(other, _)| other != name);
         self.timers.push((name.to_owned(), body));
     }
 
     /// Makes `cause` that of the messages, timers and tasks that have none.
-    pub(in crate::durable) fn set_cause(&mut self, cause: TraceParent) {
+    pub(crate) fn set_cause(&mut self, cause: TraceParent) {
         let messages = self.messages.iter_mut().map(|(_, body)| body);
         for body in messages.chain(self.timers.iter_mut().flat_map(|(_, body)| body)) {
             body.cause.get_or_insert_with(|| Box::new(cause));
@@ -348,11 +348,7 @@ enum OutgoingTarget {
 
 impl<'a, E: DurableEntity> Outgoing<'a, E> {
     /// Creates a message to the entity `key`, which is added to `changes`.
-    pub(in crate::durable) fn message(
-        changes: &'a Mutex<Changes>,
-        name: &str,
-        key: &E::Key,
-    ) -> Self {
+    pub(crate) fn message(changes: &'a Mutex<Changes>, name: &str, key: &E::Key) -> Self {
         let address = |key| Address {
             destination: Destination::Entities(name.into()),
             key: Arc::from(key),

@@ -291,9 +291,9 @@ impl<R: Serialize + DeserializeOwned> HandlerReply for R {}
 /// The encoded reply of a handler.
 #[derive(Debug)]
 pub struct Output {
-    pub(in crate::durable) reply: Vec<u8>,
+    pub(crate) reply: Vec<u8>,
     /// The text of the error, if the reply is an `Err`.
-    pub(in crate::durable) rejection: Option<String>,
+    pub(crate) rejection: Option<String>,
 }
 
 impl Output {

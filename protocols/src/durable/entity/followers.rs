@@ -26,7 +26,7 @@ const EVENT_OVERHEAD: usize = 5;
 
 /// The number of polls that wait on this node, as a reference count for each session.
 #[derive(Default)]
-pub(in crate::durable) struct WaitingPolls(Mutex<BTreeMap<u64, Weak<()>>>);
+pub(crate) struct WaitingPolls(Mutex<BTreeMap<u64, Weak<()>>>);
 
 impl WaitingPolls {
     /// Counts a poll of `session` until the result is dropped.
@@ -50,7 +50,7 @@ impl WaitingPolls {
 
 /// The polls that wait for the next change of one entity.
 #[derive(Default)]
-pub(in crate::durable) struct Followers {
+pub(crate) struct Followers {
     polls: Vec<WaitingPoll>,
 }
 
@@ -62,16 +62,11 @@ struct WaitingPoll {
 }
 
 impl Followers {
-    pub(in crate::durable) const fn is_empty(&self) -> bool {
+    pub(crate) const fn is_empty(&self) -> bool {
         self.polls.is_empty()
     }
 
-    pub(in crate::durable) fn add(
-        &mut self,
-        polls: &WaitingPolls,
-        session: u64,
-        reply: Response<Updates>,
-    ) {
+    pub(crate) fn add(&mut self, polls: &WaitingPolls, session: u64, reply: Response<Updates>) {
         let stale = self
             .polls
             .extract_if(.., |it| it.session == session || !it.reply.is_awaited());
@@ -87,17 +82,13 @@ impl Followers {
         }
     }
 
-    pub(in crate::durable) fn take(&mut self) -> impl Iterator<Item = Response<Updates>> + use<> {
+    pub(crate) fn take(&mut self) -> impl Iterator<Item = Response<Updates>> + use<> {
         take(&mut self.polls).into_iter().map(|it| it.reply)
     }
 }
 
 /// Returns as much of `updates` as fits into one message. The subscriber asks for the rest.
-pub(in crate::durable) fn fit_message(
-    mut updates: Updates,
-    name: &str,
-    key: &str,
-) -> Result<Updates, Refusal> {
+pub(crate) fn fit_message(mut updates: Updates, name: &str, key: &str) -> Result<Updates, Refusal> {
     let too_large = |what, size, remedy| {
         Err(Refusal::failed(format_args!(
             "{what} of {name}/{key} takes {size} bytes, but the limit for a subscriber is \

@@ -15,7 +15,7 @@ use crate::durable::store::records::StepOutcome;
 use crate::durable::wire::{Command, Refusal, TARGET};
 
 impl<'a> Origin<'a> {
-    pub(in crate::durable) fn of_call(command: &'a Command) -> Self {
+    pub(crate) fn of_call(command: &'a Command) -> Self {
         Self::Call {
             request_id: command.request_id(),
         }
@@ -24,7 +24,7 @@ impl<'a> Origin<'a> {
 
 impl HostedType {
     /// Logs a command whose handler has run. Its commit is not durable yet.
-    pub(in crate::durable) fn log_execution(
+    pub(crate) fn log_execution(
         &self,
         key: &str,
         command: &[u8],
@@ -49,7 +49,7 @@ impl HostedType {
     }
 
     /// Logs a call if the search for its `stored` reply has kept its handler from running.
-    pub(in crate::durable) fn log_lookup(
+    pub(crate) fn log_lookup(
         &self,
         key: &str,
         command: &Command,
@@ -66,12 +66,7 @@ impl HostedType {
     }
 
     /// Logs a request of a saga that the outcome of its step has kept from running a handler.
-    pub(in crate::durable) fn log_skipped_step(
-        &self,
-        key: &str,
-        command: &[u8],
-        outcome: &StepOutcome,
-    ) {
+    pub(crate) fn log_skipped_step(&self, key: &str, command: &[u8], outcome: &StepOutcome) {
         let outcome = match outcome {
             StepOutcome::Done(_) => "is skipped, because its step is done",
             StepOutcome::Refused(_) => "is skipped, because its step is refused",
@@ -80,7 +75,7 @@ impl HostedType {
         self.log_command(key, command, ("call", None), outcome);
     }
 
-    pub(in crate::durable) fn log_repeated_message(&self, key: &str, command: &[u8]) {
+    pub(crate) fn log_repeated_message(&self, key: &str, command: &[u8]) {
         self.log_command(key, command, ("message", None), "is skipped as a repeat");
     }
 

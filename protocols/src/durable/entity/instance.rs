@@ -16,29 +16,28 @@ use crate::durable::attempt::{Task, TaskKind};
 use crate::durable::capability::Capability;
 
 /// Creates the instance for the text of a key, with the default state.
-pub(in crate::durable) type Factory =
-    dyn Fn(&str) -> Result<Box<dyn AnyInstance>, CodecError> + Send + Sync;
+pub(crate) type Factory = dyn Fn(&str) -> Result<Box<dyn AnyInstance>, CodecError> + Send + Sync;
 
 /// Converts a reply to the current version, given its command.
 pub(crate) type MigrateReply = fn(&[u8], Bytes) -> Result<Bytes, CodecError>;
 
 /// The functions of an entity type that its host needs. They run user code and can panic.
-pub(in crate::durable) struct EntityType {
-    pub(in crate::durable) factory: Box<Factory>,
+pub(crate) struct EntityType {
+    pub(crate) factory: Box<Factory>,
     /// Returns whether a command, which is the second argument, [repeats](codec::is_repeat) a
     /// stored one.
-    pub(in crate::durable) is_repeat: fn(&[u8], &[u8]) -> Result<bool, CodecError>,
+    pub(crate) is_repeat: fn(&[u8], &[u8]) -> Result<bool, CodecError>,
     /// Returns the name of the handler of a command, or `None` if that cannot be decoded.
-    pub(in crate::durable) handler_name: fn(&[u8]) -> Option<&'static str>,
-    pub(in crate::durable) migrate_reply: MigrateReply,
-    pub(in crate::durable) task_kinds: Vec<TaskKind>,
-    pub(in crate::durable) capabilities: BTreeSet<Capability>,
+    pub(crate) handler_name: fn(&[u8]) -> Option<&'static str>,
+    pub(crate) migrate_reply: MigrateReply,
+    pub(crate) task_kinds: Vec<TaskKind>,
+    pub(crate) capabilities: BTreeSet<Capability>,
 }
 
 pub(super) type Handler<'a> = BoxFuture<'a, Result<Output, Failure>>;
 
 /// Except for `scope` and `has_events`, the methods run user code and can panic.
-pub(in crate::durable) trait AnyInstance: Send {
+pub(crate) trait AnyInstance: Send {
     fn scope(&mut self) -> &mut Scope;
 
     fn has_events(&self) -> bool;
@@ -68,7 +67,7 @@ struct Instance<E: DurableEntity> {
     context: EntityContext<E>,
 }
 
-pub(in crate::durable) fn erase<E: DurableEntity>(
+pub(crate) fn erase<E: DurableEntity>(
     factory: impl Fn(&E::Key) -> E + Send + Sync + 'static,
 ) -> EntityType {
     let factory: Box<Factory> = Box::new(move |key| {
@@ -106,7 +105,7 @@ fn decode_command<E: DurableEntity>(record: &[u8]) -> Result<E::Command, CodecEr
 
 /// Returns the version of `state` if `error` only says that it has no migration, and otherwise
 /// `error`.
-pub(in crate::durable) fn unmigrated(state: &[u8], error: CodecError) -> Result<u32, CodecError> {
+pub(crate) fn unmigrated(state: &[u8], error: CodecError) -> Result<u32, CodecError> {
     let stored = Stored::parse(state)?;
     match stored.is_unsupported(&error) {
         true => Ok(stored.version()),

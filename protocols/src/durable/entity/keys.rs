@@ -8,18 +8,12 @@ use greenroom::codec::{self, CodecError};
 /// With a request ID, it fits into a key of the store.
 const MAX_KEY_LEN: usize = 1_024;
 
-pub(in crate::durable) fn key_text<K: Display + FromStr + PartialEq>(
-    key: &K,
-) -> Result<String, CodecError> {
+pub(crate) fn key_text<K: Display + FromStr + PartialEq>(key: &K) -> Result<String, CodecError> {
     let text = codec::encode_key(key)?;
     check_len("key of an entity", &text, MAX_KEY_LEN).map(|()| text)
 }
 
-pub(in crate::durable) fn check_len(
-    what: &str,
-    text: &str,
-    limit: usize,
-) -> Result<(), CodecError> {
+pub(crate) fn check_len(what: &str, text: &str, limit: usize) -> Result<(), CodecError> {
     match text.len() {
         len if (1..=limit).contains(&len) => Ok(()),
         len => Err(CodecError::new(format!(

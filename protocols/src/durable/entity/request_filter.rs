@@ -29,7 +29,7 @@ const MIN_LIFETIME: Duration = Duration::from_secs(60);
 
 /// What the filters of one entity type share.
 #[derive(Default)]
-pub(in crate::durable) struct FilterUsage {
+pub(crate) struct FilterUsage {
     /// Whether any entity has had a filter, so that the others read theirs when they are loaded.
     is_used: AtomicBool,
     hashes: AtomicUsize,

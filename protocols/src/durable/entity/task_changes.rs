@@ -19,7 +19,7 @@ use crate::durable::wire::Refusal;
 const READ_LEN: usize = 64;
 
 #[derive(Default)]
-pub(in crate::durable) struct TaskChanges {
+pub(crate) struct TaskChanges {
     /// They lack their entity and their position.
     pub(super) started: SmallVec<[StoredTask; 1]>,
     /// For each name that has changed, the index of its task in `started`, if it still has one.

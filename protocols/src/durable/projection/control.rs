@@ -35,8 +35,8 @@ const PAGE_LEN: usize = 64;
 
 /// A reference to a projection of the entity type `E`, on any node. Cheap to clone.
 pub struct ProjectionRef<E> {
-    pub(in crate::durable) runtime: EntityRuntime,
-    pub(in crate::durable) name: Arc<str>,
+    pub(crate) runtime: EntityRuntime,
+    pub(crate) name: Arc<str>,
     entity: PhantomData<fn(E)>,
 }
 

@@ -19,17 +19,17 @@ const FIRST_PAGE_LEN: usize = 4;
 
 /// The first handled item whose progress waits for the timer.
 #[derive(Clone, Copy)]
-pub(in crate::durable) struct Unsaved {
+pub(crate) struct Unsaved {
     pub(super) offset: u64,
     /// In milliseconds since the Unix epoch.
-    pub(in crate::durable) time: u64,
+    pub(crate) time: u64,
 }
 
-pub(in crate::durable) struct Cursor {
-    pub(in crate::durable) stored: StoredCursor,
-    pub(in crate::durable) unsaved: Option<Unsaved>,
+pub(crate) struct Cursor {
+    pub(crate) stored: StoredCursor,
+    pub(crate) unsaved: Option<Unsaved>,
     /// The time of the oldest item that is not handled, or an estimate of it.
-    pub(in crate::durable) behind_since: Option<u64>,
+    pub(crate) behind_since: Option<u64>,
     /// Whether the offset is known to agree with the one in the user's database.
     pub(super) is_verified: bool,
     pub(super) is_running: bool,
@@ -147,7 +147,7 @@ impl HostedType {
     }
 
     /// Gives each projection of this node a cursor in a shard, unless it has one.
-    pub(in crate::durable) fn register_projections(&self, state: &mut State, ownership: Ownership) {
+    pub(crate) fn register_projections(&self, state: &mut State, ownership: Ownership) {
         for name in state.projections.unregistered(ownership.shard) {
             if state.shards.owned(ownership).is_ok() {
                 let cursor = state.projections.register(ownership.shard, &name);
@@ -159,7 +159,7 @@ impl HostedType {
     }
 
     /// Wakes the projections that are behind in `shard`.
-    pub(in crate::durable) fn on_feed_grown(&self, state: &mut State, shard: u32) {
+    pub(crate) fn on_feed_grown(&self, state: &mut State, shard: u32) {
         let Some(end) = state.shards.get(shard).map(|it| it.feed().durable) else {
             return;
         };
@@ -172,7 +172,7 @@ impl HostedType {
     /// Handles a request about the projection `name` in one shard. The events of the entity `key`,
     /// which has received it, are before `feed_end`, if that is known. Unless a caller waits, `key`
     /// is the sender of the projection's messages.
-    pub(in crate::durable) fn control(
+    pub(crate) fn control(
         &self,
         ownership: Ownership,
         key: &str,

@@ -68,25 +68,20 @@ impl fmt::Debug for Outbox {
 
 impl HostedType {
     /// Wakes the projections if the sender of `route` has no further messages.
-    pub(in crate::durable) fn on_projection_delivered(&self, state: &State, route: &Route) {
+    pub(crate) fn on_projection_delivered(&self, state: &State, route: &Route) {
         if !state.dispatcher.has_sender(&route.sender) {
             self.wakers(route.shard).projections.notify_waiters();
         }
     }
 
     /// Marks the sender of `route` as failing, if it is a projection.
-    pub(in crate::durable) fn on_projection_parked(
-        &self,
-        state: &mut State,
-        route: &Route,
-        error: &str,
-    ) {
+    pub(crate) fn on_projection_parked(&self, state: &mut State, route: &Route, error: &str) {
         let to = &route.to;
         let error = format!("a message to {to} is parked: {error}; see `greenroom parked list`");
         self.set_delivery_error(state, route, Some(error));
     }
 
-    pub(in crate::durable) fn on_projection_unparked(&self, state: &mut State, route: &Route) {
+    pub(crate) fn on_projection_unparked(&self, state: &mut State, route: &Route) {
         if is_projection(&route.sender) && !state.dispatcher.has_parked(&route.sender) {
             self.set_delivery_error(state, route, None);
             self.on_projection_delivered(state, route);

@@ -9,7 +9,7 @@ use crate::durable::shard::feed::{Item, MAX_PAGE_SIZE};
 const KEPT_CAPACITY: usize = 8;
 
 #[derive(Default)]
-pub(in crate::durable) struct RecentItems {
+pub(crate) struct RecentItems {
     shards: BTreeMap<u32, ShardItems>,
     size: usize,
 }
@@ -47,7 +47,7 @@ impl ShardItems {
 impl RecentItems {
     /// Adds the `items` at `offset` of `shard`, which is one of `shards`. Half of the `limit` is
     /// divided among them, so that one whose projection is stuck cannot take all.
-    pub(in crate::durable) fn push(
+    pub(crate) fn push(
         &mut self,
         shard: u32,
         offset: u64,

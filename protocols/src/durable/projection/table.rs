@@ -10,12 +10,12 @@ use crate::durable::shard::state::Shard;
 use crate::durable::store::records::StoredCursor;
 
 #[derive(Default)]
-pub(in crate::durable) struct ProjectionTable {
+pub(crate) struct ProjectionTable {
     /// The projections that this node runs.
     running: BTreeMap<Arc<str>, RunningProjection>,
     /// The projections that are registered in each open shard, by name.
     cursors: BTreeMap<u32, BTreeMap<Arc<str>, Cursor>>,
-    pub(in crate::durable) recent: RecentItems,
+    pub(crate) recent: RecentItems,
 }
 
 /// What a node knows about a projection that it runs.
@@ -50,7 +50,7 @@ impl ProjectionTable {
         true
     }
 
-    pub(in crate::durable) fn is_running(&self, name: &str) -> bool {
+    pub(crate) fn is_running(&self, name: &str) -> bool {
         self.running.contains_key(name)
     }
 
@@ -72,7 +72,7 @@ impl ProjectionTable {
         }
     }
 
-    pub(in crate::durable) fn failures(&self, name: &str) -> Option<u64> {
+    pub(crate) fn failures(&self, name: &str) -> Option<u64> {
         Some(self.running.get(name)?.failures)
     }
 
@@ -86,11 +86,7 @@ impl ProjectionTable {
 
 // The cursors.
 impl ProjectionTable {
-    pub(in crate::durable) fn open_shard(
-        &mut self,
-        shard: u32,
-        stored: Vec<(Arc<str>, StoredCursor)>,
-    ) {
+    pub(crate) fn open_shard(&mut self, shard: u32, stored: Vec<(Arc<str>, StoredCursor)>) {
         let cursors = stored.into_iter().map(|(name, it)| (name, Cursor::new(it)));
         self.cursors.insert(shard, cursors.collect());
         self.activate(shard);
@@ -124,19 +120,16 @@ impl ProjectionTable {
         }
     }
 
-    pub(in crate::durable) fn remove_shard(&mut self, shard: u32) {
+    pub(crate) fn remove_shard(&mut self, shard: u32) {
         self.cursors.remove(&shard);
         self.recent.remove_shard(shard);
     }
 
-    pub(in crate::durable) fn cursors(
-        &self,
-        shard: u32,
-    ) -> impl Iterator<Item = (&Arc<str>, &Cursor)> {
+    pub(crate) fn cursors(&self, shard: u32) -> impl Iterator<Item = (&Arc<str>, &Cursor)> {
         self.cursors.get(&shard).into_iter().flatten()
     }
 
-    pub(in crate::durable) fn cursor(&self, shard: u32, name: &str) -> Option<&Cursor> {
+    pub(crate) fn cursor(&self, shard: u32, name: &str) -> Option<&Cursor> {
         self.cursors.get(&shard)?.get(name)
     }
 
@@ -158,7 +151,7 @@ impl ProjectionTable {
     }
 
     /// Returns the lowest offset at which a projection could continue in `shard`.
-    pub(in crate::durable) fn slowest_offset(&self, shard: u32) -> Option<u64> {
+    pub(crate) fn slowest_offset(&self, shard: u32) -> Option<u64> {
         let offsets = self
             .cursors(shard)
             .flat_map(|(_, it)| [Some(it.stored.offset), it.unsaved.map(|it| it.offset)]);

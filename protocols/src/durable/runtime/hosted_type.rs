@@ -45,69 +45,69 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct HostedType {
     pub(crate) name: Arc<str>,
     pub(crate) runtime: EntityRuntime,
-    pub(in crate::durable) config: DurableConfig,
-    pub(in crate::durable) entity_type: EntityType,
-    pub(in crate::durable) state: Mutex<State>,
+    pub(crate) config: DurableConfig,
+    pub(crate) entity_type: EntityType,
+    pub(crate) state: Mutex<State>,
     /// Wakes the entities that wait in [`enter`](Self::enter).
     pub(crate) changed: Notify,
-    pub(in crate::durable) wake: Wakers,
-    pub(in crate::durable) this: Weak<Self>,
+    pub(crate) wake: Wakers,
+    pub(crate) this: Weak<Self>,
     /// Whether this node runs a projection, for which commits then copy their events.
-    pub(in crate::durable) has_projections: AtomicBool,
+    pub(crate) has_projections: AtomicBool,
     /// Whether the release lacks the code for some stored work, and so is likely to be rolled back.
     pub(crate) strands_work: AtomicBool,
-    pub(in crate::durable) request_filters: Arc<FilterUsage>,
-    pub(in crate::durable) limiter: Mutex<HostedLimiter>,
+    pub(crate) request_filters: Arc<FilterUsage>,
+    pub(crate) limiter: Mutex<HostedLimiter>,
     /// The latest due time of an outcome in the queue, up to which a simulation waits.
-    pub(in crate::durable) latest_outcome: AtomicU64,
+    pub(crate) latest_outcome: AtomicU64,
     started_at: Instant,
     next_message: AtomicU64,
 }
 
 /// Each wakes the task of the same name.
 #[derive(Default)]
-pub(in crate::durable) struct Wakers {
-    pub(in crate::durable) expiry: Notify,
-    pub(in crate::durable) delivery: Notify,
-    pub(in crate::durable) tasks: Notify,
-    pub(in crate::durable) permits: Notify,
-    pub(in crate::durable) partitions: Vec<PartitionWakers>,
+pub(crate) struct Wakers {
+    pub(crate) expiry: Notify,
+    pub(crate) delivery: Notify,
+    pub(crate) tasks: Notify,
+    pub(crate) permits: Notify,
+    pub(crate) partitions: Vec<PartitionWakers>,
 }
 
 #[derive(Default)]
-pub(in crate::durable) struct PartitionWakers {
-    pub(in crate::durable) opener: Notify,
-    pub(in crate::durable) reader: Notify,
-    pub(in crate::durable) timers: Notify,
+pub(crate) struct PartitionWakers {
+    pub(crate) opener: Notify,
+    pub(crate) reader: Notify,
+    pub(crate) timers: Notify,
     /// Wakes the tasks of all projections.
-    pub(in crate::durable) projections: Notify,
+    pub(crate) projections: Notify,
 }
 
-pub(in crate::durable) struct State {
-    pub(in crate::durable) shards: ShardTable,
-    pub(in crate::durable) dispatcher: MessageDispatcher,
-    pub(in crate::durable) queues: ShardQueues,
-    pub(in crate::durable) tasks: TaskTable,
-    pub(in crate::durable) projections: ProjectionTable,
-    pub(in crate::durable) counters: Counters,
+pub(crate) struct State {
+    pub(crate) shards: ShardTable,
+    pub(crate) dispatcher: MessageDispatcher,
+    pub(crate) queues: ShardQueues,
+    pub(crate) tasks: TaskTable,
+    pub(crate) projections: ProjectionTable,
+    pub(crate) counters: Counters,
     warnings: WarningLimiter<&'static str>,
 }
 
 #[derive(Default)]
-pub(in crate::durable) struct Counters {
-    pub(in crate::durable) commits: u64,
-    pub(in crate::durable) duplicates: u64,
-    pub(in crate::durable) request_lookups: u64,
-    pub(in crate::durable) projection_reads: u64,
-    pub(in crate::durable) refusals: u64,
-    pub(in crate::durable) delivered: u64,
-    pub(in crate::durable) failures: u64,
+pub(crate) struct Counters {
+    pub(crate) commits: u64,
+    pub(crate) duplicates: u64,
+    pub(crate) request_lookups: u64,
+    pub(crate) projection_reads: u64,
+    pub(crate) refusals: u64,
+    pub(crate) delivered: u64,
+    pub(crate) failures: u64,
     /// The handlers that were cancelled at their timeout, by the name of their command.
-    pub(in crate::durable) timeouts: BTreeMap<&'static str, u64>,
+    pub(crate) timeouts: BTreeMap<&'static str, u64>,
 }
 
 impl HostedType {
-    pub(in crate::durable) fn new(
+    pub(crate) fn new(
         runtime: &EntityRuntime,
         name: &str,
         config: DurableConfig,
@@ -180,7 +180,7 @@ impl HostedType {
     }
 
     /// Keeps `command` from being parked if it has failed only because the release strands it.
-    pub(in crate::durable) fn defer_stranded(&self, command: &[u8], refusal: Refusal) -> Refusal {
+    pub(crate) fn defer_stranded(&self, command: &[u8], refusal: Refusal) -> Refusal {
         let strands_work = self.strands_work.load(Ordering::Relaxed);
         match refusal {
             Refusal::Failed(it) if strands_work && !self.has_handler_for(command) => {
@@ -194,16 +194,16 @@ impl HostedType {
         self.runtime.system().tracer()
     }
 
-    pub(in crate::durable) fn partitions(&self) -> &Partitions {
+    pub(crate) fn partitions(&self) -> &Partitions {
         self.runtime.partitions()
     }
 
     /// Returns the wakers of the tasks that serve `shard`.
-    pub(in crate::durable) fn wakers(&self, shard: u32) -> &PartitionWakers {
+    pub(crate) fn wakers(&self, shard: u32) -> &PartitionWakers {
         &self.wake.partitions[self.partitions().of_shard(shard)]
     }
 
-    pub(in crate::durable) fn uptime(&self) -> Duration {
+    pub(crate) fn uptime(&self) -> Duration {
         self.started_at.elapsed()
     }
 

@@ -29,7 +29,7 @@ impl HostedType {
         self.commit_locked(&mut self.state.lock(), ownership, commit, is_message)
     }
 
-    pub(in crate::durable) fn commit_locked(
+    pub(crate) fn commit_locked(
         &self,
         state: &mut State,
         ownership: Ownership,
@@ -101,7 +101,7 @@ impl HostedType {
     }
 
     /// Like [`add_to_write`](Self::add_to_write), for a caller that holds the lock.
-    pub(in crate::durable) fn push(
+    pub(crate) fn push(
         &self,
         state: &mut State,
         ownership: Ownership,
@@ -156,7 +156,7 @@ impl HostedType {
 
     /// Passes on what follows from a durable write to `shard`, and adds those who wait for it to
     /// `waiters`.
-    pub(in crate::durable) fn acknowledge(
+    pub(crate) fn acknowledge(
         &self,
         state: &mut State,
         shard: u32,
@@ -186,7 +186,7 @@ impl HostedType {
 
     /// Stores what follows from the `receipts` for `batch`, and tells the projections that have
     /// sent its messages.
-    pub(in crate::durable) fn settle(
+    pub(crate) fn settle(
         &self,
         state: &mut State,
         batch: DeliveryBatch,
@@ -271,7 +271,7 @@ impl HostedType {
     }
 
     /// Stores `commit`, and lets the channel of a parked message continue.
-    pub(in crate::durable) fn unpark(
+    pub(crate) fn unpark(
         &self,
         ownership: Ownership,
         commit: Commit,
@@ -295,7 +295,7 @@ impl HostedType {
     }
 
     /// Adds as much of `trim` to `commit` as the slowest projection of the shard allows.
-    pub(in crate::durable) fn on_trim_due(
+    pub(crate) fn on_trim_due(
         &self,
         state: &mut State,
         ownership: Ownership,
@@ -309,7 +309,7 @@ impl HostedType {
     }
 
     /// Opens a shard that has been loaded, and gives each folder its part of it.
-    pub(in crate::durable) fn install(&self, loaded: LoadedShard) -> Result<(), Refusal> {
+    pub(crate) fn install(&self, loaded: LoadedShard) -> Result<(), Refusal> {
         let ownership = loaded.shard.ownership();
         let partition = loaded.shard.partition();
         let mut state = self.state.lock();
@@ -365,10 +365,7 @@ impl State {
     }
 
     /// Forgets the shards that `is_lost` selects, and returns those who wait for their writes.
-    pub(in crate::durable) fn remove_shards(
-        &mut self,
-        is_lost: impl Fn(&Shard) -> bool,
-    ) -> Vec<Waiter> {
+    pub(crate) fn remove_shards(&mut self, is_lost: impl Fn(&Shard) -> bool) -> Vec<Waiter> {
         let Removed { shards, waiters } = self.shards.remove(is_lost);
         if !shards.is_empty() {
             let is_removed = |shard| shards.binary_search(&shard).is_ok();

@@ -32,16 +32,16 @@ const PAGE_LEN: usize = 1_000;
 const QUIET_ATTEMPTS: u32 = 8;
 
 /// What the store has about a shard that this node has claimed.
-pub(in crate::durable) struct LoadedShard {
-    pub(in crate::durable) shard: Shard,
+pub(crate) struct LoadedShard {
+    pub(crate) shard: Shard,
     /// The undelivered messages, without their bodies.
-    pub(in crate::durable) messages: Vec<(Route, Pending)>,
-    pub(in crate::durable) parked: BTreeSet<Position>,
-    pub(in crate::durable) retries: BTreeMap<Position, StoredRetry>,
+    pub(crate) messages: Vec<(Route, Pending)>,
+    pub(crate) parked: BTreeSet<Position>,
+    pub(crate) retries: BTreeMap<Position, StoredRetry>,
     /// The first entry of the queue that has a due time.
-    pub(in crate::durable) next_due: Option<Position>,
+    pub(crate) next_due: Option<Position>,
     /// By the name of the projection.
-    pub(in crate::durable) cursors: Vec<(Arc<str>, StoredCursor)>,
+    pub(crate) cursors: Vec<(Arc<str>, StoredCursor)>,
 }
 
 impl HostedType {
@@ -71,7 +71,7 @@ impl HostedType {
         self.state.lock().shards.owned(ownership).map(|_| ())
     }
 
-    pub(in crate::durable) async fn run_opener(self: Arc<Self>, partition: usize) -> Infallible {
+    pub(crate) async fn run_opener(self: Arc<Self>, partition: usize) -> Infallible {
         let mut retry = Retry::new(RETRY_DELAYS, self.runtime.system());
         let mut is_readable = false;
         loop {

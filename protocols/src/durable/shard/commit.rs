@@ -26,19 +26,19 @@ pub(crate) struct Committed {
     /// The sequence number of its write.
     pub(crate) sequence: u64,
     /// The end of the feed after it.
-    pub(in crate::durable) feed_end: u64,
+    pub(crate) feed_end: u64,
 }
 
 /// A call that its caller may send again.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::durable) struct ResendableCall {
-    pub(in crate::durable) id: CallId,
+pub(crate) struct ResendableCall {
+    pub(crate) id: CallId,
     /// For how long it can be resent.
-    pub(in crate::durable) remaining: Duration,
+    pub(crate) remaining: Duration,
 }
 
 /// What the tasks of a shard learn once it is durable.
-pub(in crate::durable) enum TaskChange {
+pub(crate) enum TaskChange {
     Stored(Arc<StoredTask>),
     Deleted(Position),
     Ended {
@@ -57,29 +57,29 @@ pub(crate) struct Commit {
     pub(super) inserts: Vec<(Vec<u8>, Vec<u8>)>,
     /// The entries for the tail.
     pub(super) appended: Vec<u8>,
-    pub(in crate::durable) size: usize,
+    pub(crate) size: usize,
     /// Whether it is refused while the store is nearly full.
-    pub(in crate::durable) needs_space: bool,
+    pub(crate) needs_space: bool,
     /// The messages to dispatch once they are durable.
-    pub(in crate::durable) messages: Vec<(Route, Pending)>,
+    pub(crate) messages: Vec<(Route, Pending)>,
     /// The added entries of the queue that have a due time.
     pub(super) timers: Vec<Position>,
-    pub(in crate::durable) removed_timers: Vec<Route>,
+    pub(crate) removed_timers: Vec<Route>,
     /// Whether its messages are accepted even if the backlog is full.
     pub(crate) exceeds_backlog: bool,
-    pub(in crate::durable) task_changes: Vec<TaskChange>,
+    pub(crate) task_changes: Vec<TaskChange>,
     /// Their records are added under the lock.
-    pub(in crate::durable) cancelled_tasks: Vec<StoredTask>,
+    pub(crate) cancelled_tasks: Vec<StoredTask>,
     /// The call whose reply is stored.
     pub(super) call: Option<ResendableCall>,
     /// The entry with that reply, if it is too large for the tail.
     pub(super) large_reply: Option<Vec<u8>>,
     /// The number of items that it adds to the feed.
-    pub(in crate::durable) feed_len: u64,
+    pub(crate) feed_len: u64,
     /// Copies of those items, if this node runs a projection.
-    pub(in crate::durable) items: Vec<Item>,
+    pub(crate) items: Vec<Item>,
     /// It is enqueued once the commit has its place in the feed.
-    pub(in crate::durable) trim: Option<Trim>,
+    pub(crate) trim: Option<Trim>,
 }
 
 impl Commit {
@@ -98,7 +98,7 @@ impl Commit {
 
     /// Adds a message or a timer to the queue of `shard`, and returns its position. A timer is
     /// dispatched only when it is due.
-    pub(in crate::durable) fn enqueue_message(
+    pub(crate) fn enqueue_message(
         &mut self,
         shard: u32,
         position: Position,
@@ -116,7 +116,7 @@ impl Commit {
         position
     }
 
-    pub(in crate::durable) fn delete_message(&mut self, to: &Address, position: Position) {
+    pub(crate) fn delete_message(&mut self, to: &Address, position: Position) {
         self.delete(ShardKey::Queue(position).encode());
         if let Some(mark) = to.start_mark(position) {
             self.delete(mark);
@@ -146,12 +146,12 @@ impl Commit {
 
     /// Like [`put`](Self::put), for a key that the shard has never had. It cannot be read until it
     /// is durable, and can be deleted only with a range.
-    pub(in crate::durable) fn insert(&mut self, key: Vec<u8>, value: Vec<u8>) {
+    pub(crate) fn insert(&mut self, key: Vec<u8>, value: Vec<u8>) {
         self.size += CHANGE_OVERHEAD + key.len() + value.len();
         self.inserts.push((key, value));
     }
 
-    pub(in crate::durable) fn add_to_tail(&mut self, entry: &TailEntry<'_>) {
+    pub(crate) fn add_to_tail(&mut self, entry: &TailEntry<'_>) {
         let before = self.appended.len();
         if before == 0 {
             // Enough for the entries of a typical command.
@@ -161,13 +161,13 @@ impl Commit {
         self.size += self.appended.len() - before;
     }
 
-    pub(in crate::durable) fn add_to_feed(&mut self, entry: &FeedEntry<'_>) {
+    pub(crate) fn add_to_feed(&mut self, entry: &FeedEntry<'_>) {
         self.add_to_tail(&TailEntry::Feed(*entry));
         self.feed_len += entry.len();
     }
 
     /// Stores `reply` for as long as its call can be resent, which is `remaining` milliseconds.
-    pub(in crate::durable) fn store_reply(&mut self, id: CallId, remaining: u64, reply: &[u8]) {
+    pub(crate) fn store_reply(&mut self, id: CallId, remaining: u64, reply: &[u8]) {
         let entry = TailEntry::Reply {
             id,
             remaining,
@@ -182,13 +182,13 @@ impl Commit {
         self.size += CHANGE_OVERHEAD + ShardKey::Replies(0).encode().len() + record.len();
     }
 
-    pub(in crate::durable) fn schedule_trim(&mut self, trim: Trim) {
+    pub(crate) fn schedule_trim(&mut self, trim: Trim) {
         self.size += TRIM_SIZE + trim.entity.len();
         self.trim = Some(trim);
     }
 
     /// Adds the records, the messages and the trim of `other`.
-    pub(in crate::durable) fn append(&mut self, other: Self) {
+    pub(crate) fn append(&mut self, other: Self) {
         self.size += other.size;
         self.changes.extend(other.changes);
         self.deleted_ranges.extend(other.deleted_ranges);
@@ -197,7 +197,7 @@ impl Commit {
     }
 
     /// Deletes `keys`, except those that this commit puts.
-    pub(in crate::durable) fn delete_range(&mut self, keys: Range<Vec<u8>>) {
+    pub(crate) fn delete_range(&mut self, keys: Range<Vec<u8>>) {
         self.size += CHANGE_OVERHEAD + keys.start.len() + keys.end.len();
         self.deleted_ranges.push(keys);
     }

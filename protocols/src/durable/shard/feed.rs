@@ -39,21 +39,21 @@ const TRIM_STEP: u64 = 10_000;
 const POSTPONEMENTS: [u64; 2] = [1_000, 60 * 60 * 1_000];
 
 /// The size of the events at which a page of the feed ends.
-pub(in crate::durable) const MAX_PAGE_SIZE: usize = 1 << 20;
+pub(crate) const MAX_PAGE_SIZE: usize = 1 << 20;
 
 /// The most ranges of events that are read at once, each of which can fill a response.
 const MAX_RANGES: usize = 64;
 
 /// The offsets of a shard's feed.
 #[derive(Debug, Default)]
-pub(in crate::durable) struct Feed {
+pub(crate) struct Feed {
     /// The offset of the oldest item that the retention has left.
-    pub(in crate::durable) start: u64,
+    pub(crate) start: u64,
     /// The end of the items that are durable.
-    pub(in crate::durable) durable: u64,
-    pub(in crate::durable) end: u64,
+    pub(crate) durable: u64,
+    pub(crate) end: u64,
     /// The end of the rows, and the start of the entries in the tail.
-    pub(in crate::durable) rows_end: u64,
+    pub(crate) rows_end: u64,
     /// The sequence number of the write with the last row.
     pub(super) rows_sequence: u64,
     /// `start` and `rows_end` when the head was last stored.
@@ -63,22 +63,22 @@ pub(in crate::durable) struct Feed {
     /// See [`StoredHead::forgotten_until`].
     forgotten_until: Option<u64>,
     /// See [`StoredHead::layout`].
-    pub(in crate::durable) layout: u32,
+    pub(crate) layout: u32,
 }
 
 /// An event or a deletion.
 #[derive(Debug, Clone)]
-pub(in crate::durable) struct Item {
-    pub(in crate::durable) entity: Arc<str>,
-    pub(in crate::durable) number: u64,
+pub(crate) struct Item {
+    pub(crate) entity: Arc<str>,
+    pub(crate) number: u64,
     /// In milliseconds since the Unix epoch.
-    pub(in crate::durable) time: u64,
-    pub(in crate::durable) content: Content,
-    pub(in crate::durable) provenance: Option<Box<Provenance>>,
+    pub(crate) time: u64,
+    pub(crate) content: Content,
+    pub(crate) provenance: Option<Box<Provenance>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::durable) enum Content {
+pub(crate) enum Content {
     Event(Arc<[u8]>),
     Deletion,
     /// An event that has not been read or was deleted with its entity, or an item to skip.
@@ -86,7 +86,7 @@ pub(in crate::durable) enum Content {
 }
 
 impl Item {
-    pub(in crate::durable) fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         match &self.content {
             Content::Event(event) => event.len(),
             Content::Deletion | Content::Absent => 0,
@@ -95,7 +95,7 @@ impl Item {
 
     /// Returns a hash by which a projection recognizes the last item that it has handled.
     #[cfg(feature = "postgres")]
-    pub(in crate::durable) fn checksum(&self) -> u64 {
+    pub(crate) fn checksum(&self) -> u64 {
         let identity = encode(&(&self.entity, self.number, self.time));
         crate::durable::store::records::digest(&identity)[0]
     }
@@ -103,7 +103,7 @@ impl Item {
 
 impl Feed {
     /// Creates the feed of a shard that has been written, given the values of two of its records.
-    pub(in crate::durable) fn load(head: &[u8], tail: &[u8]) -> Result<Self, Refusal> {
+    pub(crate) fn load(head: &[u8], tail: &[u8]) -> Result<Self, Refusal> {
         if decode(head) != Ok(FORMAT) {
             return Err(Refusal::failed(UNKNOWN_FORMAT));
         }
@@ -125,18 +125,18 @@ impl Feed {
     ///
     /// The stored one keeps it rising if a clock is behind. The clock, `now` in milliseconds, does
     /// so if the shard was restored from a backup but the recipients of its messages were not.
-    pub(in crate::durable) fn begin_generation(&mut self, now: u64) -> u64 {
+    pub(crate) fn begin_generation(&mut self, now: u64) -> u64 {
         self.generation = now.max(self.generation + 1);
         self.stored = None;
         self.generation
     }
 
-    pub(in crate::durable) const fn forgotten_until(&self) -> Option<u64> {
+    pub(crate) const fn forgotten_until(&self) -> Option<u64> {
         self.forgotten_until
     }
 
     /// Notes that a record of an inbox with the time `since` is about to be removed.
-    pub(in crate::durable) fn forget(&mut self, since: u64) {
+    pub(crate) fn forget(&mut self, since: u64) {
         if Some(since) > self.forgotten_until {
             self.forgotten_until = Some(since);
             self.stored = None;
@@ -144,7 +144,7 @@ impl Feed {
     }
 
     /// Returns the head, if it must be stored.
-    pub(in crate::durable) fn take_head(&mut self) -> Option<StoredHead> {
+    pub(crate) fn take_head(&mut self) -> Option<StoredHead> {
         let current = (self.start, self.rows_end);
         if self.stored.replace(current) == Some(current) {
             return None;
@@ -193,7 +193,7 @@ fn items_at<'a>(
 
 impl HostedType {
     /// Returns the first of the items at `offsets`, without their events. They must be durable.
-    pub(in crate::durable) async fn read_feed(
+    pub(crate) async fn read_feed(
         &self,
         ownership: Ownership,
         offsets: Range<u64>,
@@ -228,7 +228,7 @@ impl HostedType {
     }
 
     /// Reads the events of `items`. If they are large, removes items from the end, but not all.
-    pub(in crate::durable) async fn read_contents(
+    pub(crate) async fn read_contents(
         &self,
         ownership: Ownership,
         items: &mut Vec<Item>,
@@ -304,7 +304,7 @@ impl HostedType {
     }
 
     /// Returns when `trim` is due, or `None` if events are now kept forever.
-    pub(in crate::durable) fn trim_due(&self, trim: &Trim) -> Option<u64> {
+    pub(crate) fn trim_due(&self, trim: &Trim) -> Option<u64> {
         match trim.is_deletion {
             true => Some(trim.time),
             false => Some(
@@ -314,7 +314,7 @@ impl HostedType {
         }
     }
 
-    pub(in crate::durable) fn enqueue_trim(
+    pub(crate) fn enqueue_trim(
         &self,
         commit: &mut Commit,
         ownership: Ownership,
@@ -328,7 +328,7 @@ impl HostedType {
 
     /// Adds the next step of `trim` to `commit`, and enqueues the rest. `slowest` is the lowest
     /// offset that a projection has in `feed`.
-    pub(in crate::durable) fn trim(
+    pub(crate) fn trim(
         &self,
         ownership: Ownership,
         feed: &mut Feed,

@@ -5,29 +5,29 @@ use std::sync::Arc;
 use crate::durable::store::records::{Address, Body, Position, Queued};
 
 /// The start of the reserved keys that stand for projections.
-pub(in crate::durable) const PROJECTION_KEY_PREFIX: &str = "greenroom.projection.";
+pub(crate) const PROJECTION_KEY_PREFIX: &str = "greenroom.projection.";
 
 /// The identity of a channel, which has the messages from one sender to one recipient, or one
 /// timer.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(in crate::durable) struct Route {
-    pub(in crate::durable) shard: u32,
-    pub(in crate::durable) sender: Arc<str>,
-    pub(in crate::durable) to: Address,
-    pub(in crate::durable) timer: Option<Position>,
+pub(crate) struct Route {
+    pub(crate) shard: u32,
+    pub(crate) sender: Arc<str>,
+    pub(crate) to: Address,
+    pub(crate) timer: Option<Position>,
 }
 
 #[derive(Debug, Clone)]
-pub(in crate::durable) struct Pending {
-    pub(in crate::durable) position: Position,
+pub(crate) struct Pending {
+    pub(crate) position: Position,
     /// In milliseconds since the Unix epoch.
-    pub(in crate::durable) since: u64,
-    pub(in crate::durable) size: usize,
-    pub(in crate::durable) body: Option<Arc<Body>>,
+    pub(crate) since: u64,
+    pub(crate) size: usize,
+    pub(crate) body: Option<Arc<Body>>,
 }
 
 /// Converts an entry of the queue for the dispatcher, if it is a message or a timer.
-pub(in crate::durable) fn dispatchable(
+pub(crate) fn dispatchable(
     shard: u32,
     position: Position,
     entry: Queued,
@@ -59,12 +59,12 @@ pub(in crate::durable) fn dispatchable(
     ))
 }
 
-pub(in crate::durable) fn is_projection(sender: &str) -> bool {
+pub(crate) fn is_projection(sender: &str) -> bool {
     sender.starts_with(PROJECTION_KEY_PREFIX)
 }
 
 /// Returns the name of the projection for which the key `sender` stands.
-pub(in crate::durable) fn projection_of(sender: &str) -> Option<&str> {
+pub(crate) fn projection_of(sender: &str) -> Option<&str> {
     let numbered = sender.strip_prefix(PROJECTION_KEY_PREFIX)?;
     Some(numbered.rsplit_once('.')?.0)
 }

@@ -16,7 +16,7 @@ use crate::durable::wire::{Refusal, not_owned};
 use crate::journal::StorageError;
 
 /// The most scans in one request to the store.
-pub(in crate::durable) const MAX_SCANS: usize = 256;
+pub(crate) const MAX_SCANS: usize = 256;
 
 pub(super) type Read = (Scan, oneshot::Sender<Result<Page, Refusal>>);
 
@@ -32,7 +32,7 @@ impl HostedType {
     }
 
     /// Like [`scan`](Self::scan), with a [`Scan::skip`].
-    pub(in crate::durable) fn scan_with_skip(
+    pub(crate) fn scan_with_skip(
         &self,
         ownership: Ownership,
         keys: Range<Vec<u8>>,
@@ -89,7 +89,7 @@ impl HostedType {
         Ok(receiver)
     }
 
-    pub(in crate::durable) async fn run_reader(self: Arc<Self>, partition: usize) -> Infallible {
+    pub(crate) async fn run_reader(self: Arc<Self>, partition: usize) -> Infallible {
         loop {
             let (scans, senders): (Vec<_>, Vec<_>) = {
                 let mut state = self.state.lock();

@@ -12,11 +12,7 @@ use crate::durable::store::{Page, Scan};
 
 impl EntityRuntime {
     /// Reads from the store, including all acknowledged writes.
-    pub(in crate::durable) async fn read(
-        &self,
-        name: &str,
-        scans: &[Scan],
-    ) -> Result<Vec<Page>, CommandError> {
+    pub(crate) async fn read(&self, name: &str, scans: &[Scan]) -> Result<Vec<Page>, CommandError> {
         let mut calls = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
         for (index, scan) in scans.iter().enumerate() {
             let partition = self.partitions().of_shard(scan.shard);
@@ -37,7 +33,7 @@ impl EntityRuntime {
     }
 
     /// Returns the value of `key` in `shard`.
-    pub(in crate::durable) async fn read_one(
+    pub(crate) async fn read_one(
         &self,
         name: &str,
         shard: u32,
@@ -56,7 +52,7 @@ impl EntityRuntime {
     }
 
     /// Returns the records of each of `scans`, until it is complete or has at least `limit`.
-    pub(in crate::durable) async fn read_all(
+    pub(crate) async fn read_all(
         &self,
         name: &str,
         scans: Vec<Scan>,

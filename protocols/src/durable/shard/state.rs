@@ -15,17 +15,17 @@ use crate::durable::store::{Owner, ShardWrite, TAIL};
 use crate::durable::wire::{Finished, Refusal};
 
 /// The bytes that each shard takes in a write, besides its commits. They include its head.
-pub(in crate::durable) const WRITE_OVERHEAD: usize = 144;
+pub(crate) const WRITE_OVERHEAD: usize = 144;
 
 /// The unwritten size at which the entities of a shard wait, so that one whose write keeps failing
 /// leaves room for the others.
 const MAX_UNWRITTEN_SIZE: usize = 4 << 20;
 
 /// A function that is called once a write is durable, or may have failed.
-pub(in crate::durable) type Waiter = Box<dyn FnOnce(Result<(), Refusal>) + Send>;
+pub(crate) type Waiter = Box<dyn FnOnce(Result<(), Refusal>) + Send>;
 
 /// Those who wait for one write, which usually has one command.
-pub(in crate::durable) type Waiters = SmallVec<[Waiter; 1]>;
+pub(crate) type Waiters = SmallVec<[Waiter; 1]>;
 
 /// One claim of a shard by this node. What was read under another one may be out of date.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub(crate) struct Ownership {
     pub(crate) shard: u32,
     pub(crate) owner: Owner,
     /// The first part of the IDs of its messages. It is 0 until the shard is open.
-    pub(in crate::durable) generation: u64,
+    pub(crate) generation: u64,
 }
 
 /// The write of a shard that must be durable before a caller continues.
@@ -98,7 +98,7 @@ pub(super) struct RememberedCall {
     pub(super) record: Option<u64>,
 }
 
-pub(in crate::durable) struct Shard {
+pub(crate) struct Shard {
     pub(super) ownership: Ownership,
     /// The partition of the store that has the shard.
     pub(super) partition: usize,
@@ -136,24 +136,24 @@ impl Shard {
         }
     }
 
-    pub(in crate::durable) const fn ownership(&self) -> Ownership {
+    pub(crate) const fn ownership(&self) -> Ownership {
         self.ownership
     }
 
-    pub(in crate::durable) const fn partition(&self) -> usize {
+    pub(crate) const fn partition(&self) -> usize {
         self.partition
     }
 
-    pub(in crate::durable) const fn is_open(&self) -> bool {
+    pub(crate) const fn is_open(&self) -> bool {
         self.is_open
     }
 
     /// Returns why the shard cannot be opened, unless it is open.
-    pub(in crate::durable) fn open_error(&self) -> Option<&str> {
+    pub(crate) fn open_error(&self) -> Option<&str> {
         self.error.as_deref().filter(|_| !self.is_open)
     }
 
-    pub(in crate::durable) const fn feed(&self) -> &Feed {
+    pub(crate) const fn feed(&self) -> &Feed {
         &self.feed
     }
 
@@ -162,12 +162,12 @@ impl Shard {
     }
 
     /// Returns whether any write is not acknowledged yet.
-    pub(in crate::durable) fn has_unwritten(&self) -> bool {
+    pub(crate) fn has_unwritten(&self) -> bool {
         !self.batches.is_empty()
     }
 
     /// Returns whether such a write has a message from `sender`.
-    pub(in crate::durable) fn has_unwritten_message(&self, sender: &str) -> bool {
+    pub(crate) fn has_unwritten_message(&self, sender: &str) -> bool {
         let mut messages = self.batches.iter().flat_map(|batch| &batch.messages);
         messages.any(|(route, _)| *route.sender == *sender)
     }
@@ -177,7 +177,7 @@ impl Shard {
         !self.calls.is_empty() || self.tail.deadline().is_some()
     }
 
-    pub(in crate::durable) fn is_tail_full(&self, max_write_size: usize) -> bool {
+    pub(crate) fn is_tail_full(&self, max_write_size: usize) -> bool {
         self.tail.is_full(max_write_size)
     }
 
@@ -297,7 +297,7 @@ impl Shard {
     }
 
     /// Returns the last change of `key` that is not acknowledged yet. It ignores deleted ranges.
-    pub(in crate::durable) fn unwritten(&self, key: &[u8]) -> Option<&Option<Vec<u8>>> {
+    pub(crate) fn unwritten(&self, key: &[u8]) -> Option<&Option<Vec<u8>>> {
         let mut batches = self.batches.iter().rev();
         batches.find_map(|batch| batch.write.changes.get(key))
     }

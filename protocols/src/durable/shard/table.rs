@@ -25,7 +25,7 @@ const MAX_UNWRITTEN_SIZE: usize = 32 << 20;
 const SESSION_RETENTION: Duration = Duration::from_secs(3_600);
 
 /// The shards of one entity type, with their writes, reads and calls. Each `now` is an uptime.
-pub(in crate::durable) struct ShardTable {
+pub(crate) struct ShardTable {
     entity_type: Arc<str>,
     /// Whether a shard can have several writes on their way.
     can_pipeline: bool,
@@ -61,22 +61,22 @@ impl PartitionQueue {
 }
 
 /// What follows from a write that is durable.
-pub(in crate::durable) struct Acknowledged {
-    pub(in crate::durable) has_feed_grown: bool,
+pub(crate) struct Acknowledged {
+    pub(crate) has_feed_grown: bool,
     /// Its entries of the queue that have a due time.
-    pub(in crate::durable) timers: Vec<Position>,
-    pub(in crate::durable) task_changes: Vec<TaskChange>,
+    pub(crate) timers: Vec<Position>,
+    pub(crate) task_changes: Vec<TaskChange>,
     /// The number of commits of commands, messages and timers.
-    pub(in crate::durable) commits: u64,
-    pub(in crate::durable) waiters: Waiters,
-    pub(in crate::durable) messages: Vec<(Route, Pending)>,
+    pub(crate) commits: u64,
+    pub(crate) waiters: Waiters,
+    pub(crate) messages: Vec<(Route, Pending)>,
 }
 
 /// The shards that have been forgotten, and those who wait for their writes.
-pub(in crate::durable) struct Removed {
+pub(crate) struct Removed {
     /// In ascending order.
-    pub(in crate::durable) shards: Vec<u32>,
-    pub(in crate::durable) waiters: Vec<Waiter>,
+    pub(crate) shards: Vec<u32>,
+    pub(crate) waiters: Vec<Waiter>,
 }
 
 /// The writes of one call to the store.
@@ -112,11 +112,7 @@ fn owned_mut(
 
 // The shards and their claims.
 impl ShardTable {
-    pub(in crate::durable) fn new(
-        entity_type: Arc<str>,
-        partitions: &Partitions,
-        can_pipeline: bool,
-    ) -> Self {
+    pub(crate) fn new(entity_type: Arc<str>, partitions: &Partitions, can_pipeline: bool) -> Self {
         Self {
             entity_type,
             can_pipeline,
@@ -128,16 +124,16 @@ impl ShardTable {
     }
 
     /// Returns the shards in the order of their numbers, including those that are not open yet.
-    pub(in crate::durable) fn values(&self) -> btree_map::Values<'_, u32, Shard> {
+    pub(crate) fn values(&self) -> btree_map::Values<'_, u32, Shard> {
         self.shards.values()
     }
 
-    pub(in crate::durable) fn get(&self, shard: u32) -> Option<&Shard> {
+    pub(crate) fn get(&self, shard: u32) -> Option<&Shard> {
         self.shards.get(&shard)
     }
 
     /// Returns the shard, unless it has been lost or claimed again since `ownership` began.
-    pub(in crate::durable) fn owned(&self, ownership: Ownership) -> Result<&Shard, Refusal> {
+    pub(crate) fn owned(&self, ownership: Ownership) -> Result<&Shard, Refusal> {
         let shard = self.shards.get(&ownership.shard);
         let shard = shard.filter(|shard| shard.ownership.owner == ownership.owner);
         shard.ok_or_else(not_owned)
@@ -147,10 +143,7 @@ impl ShardTable {
         owned_mut(&mut self.shards, ownership)
     }
 
-    pub(in crate::durable) fn feed_mut(
-        &mut self,
-        ownership: Ownership,
-    ) -> Result<&mut Feed, Refusal> {
+    pub(crate) fn feed_mut(&mut self, ownership: Ownership) -> Result<&mut Feed, Refusal> {
         Ok(&mut self.owned_mut(ownership)?.feed)
     }
 
@@ -179,7 +172,7 @@ impl ShardTable {
     }
 
     /// Replaces a claimed shard by its loaded form, and opens it.
-    pub(in crate::durable) fn open(&mut self, mut shard: Shard) -> Result<(), Refusal> {
+    pub(crate) fn open(&mut self, mut shard: Shard) -> Result<(), Refusal> {
         let claimed = self.owned_mut(shard.ownership)?;
         shard.is_open = true;
         *claimed = shard;
@@ -200,7 +193,7 @@ impl ShardTable {
     }
 
     /// Forgets the shards that `is_lost` selects.
-    pub(in crate::durable) fn remove(&mut self, is_lost: impl Fn(&Shard) -> bool) -> Removed {
+    pub(crate) fn remove(&mut self, is_lost: impl Fn(&Shard) -> bool) -> Removed {
         let lost: BTreeMap<_, _> = self.shards.extract_if(.., |_, it| is_lost(it)).collect();
         if !lost.is_empty() {
             for partition in &mut self.partitions {
@@ -223,7 +216,7 @@ impl ShardTable {
 impl ShardTable {
     /// Adds `commit` to the next write of its shard, which has at most `max_size` bytes.
     /// Returns its sequence number.
-    pub(in crate::durable) fn push(
+    pub(crate) fn push(
         &mut self,
         ownership: Ownership,
         commit: Commit,
@@ -241,7 +234,7 @@ impl ShardTable {
 
     /// Adds a [checkpoint](super::tail) to the writes of a shard. `position` returns a place in the
     /// queue for a due time.
-    pub(in crate::durable) fn checkpoint(
+    pub(crate) fn checkpoint(
         &mut self,
         ownership: Ownership,
         max_size: usize,
@@ -264,7 +257,7 @@ impl ShardTable {
     }
 
     /// Counts the last commit of a shard as that of a command, a message or a timer.
-    pub(in crate::durable) fn count_commit(&mut self, ownership: Ownership) -> Result<(), Refusal> {
+    pub(crate) fn count_commit(&mut self, ownership: Ownership) -> Result<(), Refusal> {
         if let Some(batch) = self.owned_mut(ownership)?.batches.back_mut() {
             batch.commits += 1;
         }
@@ -327,7 +320,7 @@ impl ShardTable {
 
     /// Notes that `write` is durable, and acknowledges the first write of its shard if that is.
     /// Call it until it returns `None`.
-    pub(in crate::durable) fn acknowledge(&mut self, write: &ShardWrite) -> Option<Acknowledged> {
+    pub(crate) fn acknowledge(&mut self, write: &ShardWrite) -> Option<Acknowledged> {
         let shard = self.shards.get_mut(&write.shard);
         let shard = shard.filter(|it| it.ownership.owner == write.owner)?;
         if let Some(batch) = shard.unacknowledged(AwaitedWrite::Sequence(write.sequence)) {
@@ -374,7 +367,7 @@ impl ShardTable {
     }
 
     /// Returns why the last write to `partition` failed.
-    pub(in crate::durable) fn outage(&self, partition: usize) -> Option<&str> {
+    pub(crate) fn outage(&self, partition: usize) -> Option<&str> {
         self.partitions.get(partition)?.outage.as_deref()
     }
 
@@ -383,12 +376,12 @@ impl ShardTable {
         self.partitions[partition].unwritten_size >= MAX_UNWRITTEN_SIZE
     }
 
-    pub(in crate::durable) fn unwritten_size(&self) -> usize {
+    pub(crate) fn unwritten_size(&self) -> usize {
         self.partitions.iter().map(|it| it.unwritten_size).sum()
     }
 
     /// Returns the age of the oldest write or claim that `partition` has not acknowledged.
-    pub(in crate::durable) fn unwritten_age(&self, partition: usize, now: Duration) -> Duration {
+    pub(crate) fn unwritten_age(&self, partition: usize, now: Duration) -> Duration {
         let shards = self.shards.values().filter(|it| it.partition == partition);
         let Some(partition) = self.partitions.get(partition) else {
             return Duration::ZERO;
@@ -450,7 +443,7 @@ impl ShardTable {
     }
 
     /// Returns whether [`expire_calls`](Self::expire_calls) has new work since the last call.
-    pub(in crate::durable) fn take_needs_expiry(&mut self) -> bool {
+    pub(crate) fn take_needs_expiry(&mut self) -> bool {
         std::mem::take(&mut self.needs_expiry)
     }
 

@@ -24,10 +24,10 @@ use crate::durable::store::records::{
 const MAX_SIZE: usize = 3 << 10;
 
 /// The time after which a reply or an expiry causes a checkpoint, so that none stays forever.
-pub(in crate::durable) const MAX_TAIL_AGE: Duration = Duration::from_secs(30);
+pub(crate) const MAX_TAIL_AGE: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
-pub(in crate::durable) struct Tail {
+pub(crate) struct Tail {
     /// Valid entries, including those that are not durable yet.
     bytes: Vec<u8>,
     /// The host's uptime at the first reply or expiry.
@@ -40,7 +40,7 @@ pub(in crate::durable) struct Tail {
 }
 
 /// Returns the entries of the feed in `tail`, which begin at `offset`, each with its offset.
-pub(in crate::durable) fn feed_entries(
+pub(crate) fn feed_entries(
     tail: &[u8],
     mut offset: u64,
 ) -> impl Iterator<Item = (u64, FeedEntry<'_>)> {

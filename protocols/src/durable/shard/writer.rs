@@ -39,7 +39,7 @@ const CALL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The entity types that have writes for one partition, in the order in which they are served.
 #[derive(Default)]
-pub(in crate::durable) struct WriterQueue {
+pub(crate) struct WriterQueue {
     types: Mutex<VecDeque<Weak<HostedType>>>,
     added: Notify,
 }
@@ -71,7 +71,7 @@ struct FailedWrite {
     size: usize,
 }
 
-pub(in crate::durable) struct Writer {
+pub(crate) struct Writer {
     runtime: EntityRuntime,
     partition: usize,
     /// The number of running calls, without that of the repeats.
@@ -87,7 +87,7 @@ pub(in crate::durable) struct Writer {
 }
 
 impl Writer {
-    pub(in crate::durable) async fn run(runtime: EntityRuntime, partition: usize) -> Infallible {
+    pub(crate) async fn run(runtime: EntityRuntime, partition: usize) -> Infallible {
         let mut writer = Self {
             runtime: runtime.clone(),
             partition,

@@ -25,12 +25,12 @@ pub(crate) const RETRY_DELAYS: RangeInclusive<Duration> =
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl HostedType {
-    pub(in crate::durable) fn max_commit_size(&self) -> usize {
+    pub(crate) fn max_commit_size(&self) -> usize {
         let size = self.runtime.store().max_write_size();
         size.saturating_sub(WRITE_OVERHEAD)
     }
 
-    pub(in crate::durable) fn check_size(&self, commit: &Commit) -> Result<(), Refusal> {
+    pub(crate) fn check_size(&self, commit: &Commit) -> Result<(), Refusal> {
         let size = commit.size;
         let limit = self.max_commit_size();
         if size > limit {
@@ -43,7 +43,7 @@ impl HostedType {
     }
 
     /// Has the record `key` deleted at the wall time `due`, after its `retention`.
-    pub(in crate::durable) fn add_expiry(
+    pub(crate) fn add_expiry(
         &self,
         commit: &mut Commit,
         ownership: Ownership,
@@ -62,7 +62,7 @@ impl HostedType {
     }
 
     /// Calls `waiter` once `write` is durable.
-    pub(in crate::durable) fn after_write(
+    pub(crate) fn after_write(
         &self,
         ownership: Ownership,
         write: AwaitedWrite,
@@ -92,14 +92,14 @@ impl HostedType {
     }
 
     /// Adds this type to the queue of the writer of `partition`, if it has writes for it.
-    pub(in crate::durable) fn wake_writer(&self, state: &mut State, partition: usize) {
+    pub(crate) fn wake_writer(&self, state: &mut State, partition: usize) {
         if state.shards.take_needs_writer(partition) {
             self.runtime.shared.writers[partition].push(self.this.clone());
         }
     }
 
     /// Adds a [checkpoint](super::tail) to the writes of a shard, unless that has been lost.
-    pub(in crate::durable) fn checkpoint(&self, state: &mut State, ownership: Ownership) {
+    pub(crate) fn checkpoint(&self, state: &mut State, ownership: Ownership) {
         let max_size = self.runtime.store().max_write_size();
         let position = |due| self.expiry_position(ownership, due);
         drop(
@@ -111,11 +111,7 @@ impl HostedType {
     }
 
     /// Logs an error of the store, and returns the text for callers. Lost data fails the node.
-    pub(in crate::durable) fn describe_error(
-        &self,
-        action: &'static str,
-        error: StorageError,
-    ) -> String {
+    pub(crate) fn describe_error(&self, action: &'static str, error: StorageError) -> String {
         let text = format!("cannot {action} the entities {:?}: {error}", self.name);
         if error.is_data_loss() {
             self.runtime.system().fail(JournalError::Storage(error));
@@ -127,7 +123,7 @@ impl HostedType {
     }
 
     /// Fails the node, because `shard` lacks acknowledged writes. Returns the text for callers.
-    pub(in crate::durable) fn on_lost_writes(
+    pub(crate) fn on_lost_writes(
         &self,
         action: &'static str,
         shard: u32,
@@ -206,7 +202,7 @@ impl HostedType {
         waiters.into_iter().for_each(|it| it(Err(refusal.clone())));
     }
 
-    pub(in crate::durable) async fn run_expiry(self: Arc<Self>) -> Infallible {
+    pub(crate) async fn run_expiry(self: Arc<Self>) -> Infallible {
         loop {
             self.wake.expiry.notified().await;
             loop {
@@ -235,7 +231,7 @@ impl HostedType {
     }
 
     /// Returns the reply that an attempt of `call` has stored.
-    pub(in crate::durable) async fn read_reply(
+    pub(crate) async fn read_reply(
         &self,
         ownership: Ownership,
         call: CallId,
@@ -265,7 +261,7 @@ impl HostedType {
 
     /// Notes an attempt of a call, and returns whether an earlier one has stored its reply.
     /// `remaining` is `None` for a call that is not remembered in memory.
-    pub(in crate::durable) fn check_call(
+    pub(crate) fn check_call(
         &self,
         ownership: Ownership,
         command: &Command,

@@ -11,40 +11,40 @@ use serde::{Deserialize, Serialize};
 
 /// Returns the number by which a user's database knows the feed of `shard`. It is that of the shard
 /// until the number of shards changes.
-pub(in crate::durable) const fn feed_id(layout: u32, shard: u32) -> u64 {
+pub(crate) const fn feed_id(layout: u32, shard: u32) -> u64 {
     (layout as u64) << u32::BITS | shard as u64
 }
 
 /// The past of an item in a feed.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(in crate::durable) struct Provenance {
+pub(crate) struct Provenance {
     /// The [`ImportedCursor::mark`] of each projection that has handled it.
-    pub(in crate::durable) handled_by: Vec<u32>,
-    pub(in crate::durable) origins: Vec<Origin>,
+    pub(crate) handled_by: Vec<u32>,
+    pub(crate) origins: Vec<Origin>,
 }
 
 /// The place of an item in an earlier feed.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(in crate::durable) struct Origin {
-    pub(in crate::durable) feed_id: u64,
-    pub(in crate::durable) offset: u64,
+pub(crate) struct Origin {
+    pub(crate) feed_id: u64,
+    pub(crate) offset: u64,
 }
 
 /// What the last import has recorded about a projection in one shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::durable) struct ImportedCursor {
-    pub(in crate::durable) mark: u32,
+pub(crate) struct ImportedCursor {
+    pub(crate) mark: u32,
     /// The offset at which it has continued.
-    pub(in crate::durable) offset: u64,
+    pub(crate) offset: u64,
     /// The shards that may have its messages for earlier items, which later ones must not overtake.
-    pub(in crate::durable) senders: BTreeSet<u32>,
+    pub(crate) senders: BTreeSet<u32>,
     /// A generation between that of those messages and that of all later ones.
-    pub(in crate::durable) message_generation: u64,
+    pub(crate) message_generation: u64,
 }
 
 impl Provenance {
     /// Returns that of the item which is `count` places later in the same entry.
-    pub(in crate::durable) fn after(&self, count: u64) -> Self {
+    pub(crate) fn after(&self, count: u64) -> Self {
         let mut later = self.clone();
         for origin in &mut later.origins {
             origin.offset += count;
@@ -52,7 +52,7 @@ impl Provenance {
         later
     }
 
-    pub(in crate::durable) fn is_handled(&self, cursor: Option<&ImportedCursor>) -> bool {
+    pub(crate) fn is_handled(&self, cursor: Option<&ImportedCursor>) -> bool {
         cursor.is_some_and(|it| self.handled_by.contains(&it.mark))
     }
 }

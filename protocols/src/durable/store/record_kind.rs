@@ -10,7 +10,7 @@ use super::records::{
     corrupt, decode_text,
 };
 
-pub(in crate::durable) enum RecordKind<'a> {
+pub(crate) enum RecordKind<'a> {
     Shard(ShardKey<'a>),
     FeedRow,
     /// It belongs to the entity with this key.
@@ -25,7 +25,7 @@ pub(in crate::durable) enum RecordKind<'a> {
 
 impl<'a> RecordKind<'a> {
     /// Fails for a kind that it does not know.
-    pub(in crate::durable) fn of(key: &'a [u8]) -> Result<Self, CodecError> {
+    pub(crate) fn of(key: &'a [u8]) -> Result<Self, CodecError> {
         match key {
             [ENTITIES | KEYS, rest @ ..] => {
                 let entity = rest.split(|byte| *byte == END).next().unwrap_or_default();

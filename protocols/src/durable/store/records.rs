@@ -61,7 +61,7 @@ pub(super) const FAILING: u8 = 9;
 pub(super) const STARTS: u8 = 10;
 
 /// The keys below this one are those that are read when a shard is opened.
-pub(in crate::durable) const FIRST_LASTING_KEY: &[u8] = &[ENTITIES];
+pub(crate) const FIRST_LASTING_KEY: &[u8] = &[ENTITIES];
 
 const TIMER: u8 = 0;
 const MARKS: u8 = 1;
@@ -81,19 +81,19 @@ pub(crate) const END: u8 = 0xff;
 #[serde(from = "[u64; 3]", into = "[u64; 3]")]
 pub(crate) struct CallId {
     /// A random number that identifies the caller's process.
-    pub(in crate::durable) session: u64,
+    pub(crate) session: u64,
     /// The time at which the caller gives up, in milliseconds of its own uptime.
-    pub(in crate::durable) deadline: u64,
-    pub(in crate::durable) number: u64,
+    pub(crate) deadline: u64,
+    pub(crate) number: u64,
 }
 
 /// The ID of a message or a timer. The IDs of one sender increase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct MessageId {
     /// A number that rises with each owner of the shard.
-    pub(in crate::durable) generation: u64,
+    pub(crate) generation: u64,
     /// Rises with each ID that this owner creates. See [`SHARD_BITS`](super::SHARD_BITS).
-    pub(in crate::durable) counter: u64,
+    pub(crate) counter: u64,
 }
 
 /// The place of a message or a timer in the queue of its shard.
@@ -142,75 +142,75 @@ pub(crate) enum Queued {
 /// A pending deletion of events, and of the items of the feed before `offset`.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Trim {
-    pub(in crate::durable) entity: Arc<str>,
-    pub(in crate::durable) events: Range<u64>,
+    pub(crate) entity: Arc<str>,
+    pub(crate) events: Range<u64>,
     /// The offset in the feed that all projections must reach first.
-    pub(in crate::durable) offset: u64,
+    pub(crate) offset: u64,
     /// When the snapshot was taken or the entity deleted, in milliseconds since the Unix epoch.
-    pub(in crate::durable) time: u64,
+    pub(crate) time: u64,
     /// Whether `events` are those of a deleted entity, which do not wait for the retention.
-    pub(in crate::durable) is_deletion: bool,
+    pub(crate) is_deletion: bool,
 }
 
 /// The record after the tail, in each shard that has been written.
 #[derive(Default, Serialize, Deserialize)]
-pub(in crate::durable) struct StoredHead {
-    pub(in crate::durable) format: u32,
+pub(crate) struct StoredHead {
+    pub(crate) format: u32,
     /// The offset of the oldest item that the feed still has.
-    pub(in crate::durable) feed_start: u64,
+    pub(crate) feed_start: u64,
     /// The end of the rows of the feed. Its later entries are in the tail.
-    pub(in crate::durable) rows_end: u64,
+    pub(crate) rows_end: u64,
     /// The generation of the last owner that has written. See [`MessageId`].
-    pub(in crate::durable) generation: u64,
+    pub(crate) generation: u64,
     /// The latest [`Inbox::since`] of the records that have been removed.
-    pub(in crate::durable) forgotten_until: Option<u64>,
+    pub(crate) forgotten_until: Option<u64>,
     /// 0 until the number of shards changes. See [`feed_id`](super::provenance::feed_id).
-    pub(in crate::durable) layout: u32,
+    pub(crate) layout: u32,
 }
 
 /// The progress of a projection in one shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::durable) struct StoredCursor {
+pub(crate) struct StoredCursor {
     /// Increases with each rebuild.
-    pub(in crate::durable) generation: u64,
+    pub(crate) generation: u64,
     /// The number of the feed's items that have been handled.
-    pub(in crate::durable) offset: u64,
-    pub(in crate::durable) is_paused: bool,
+    pub(crate) offset: u64,
+    pub(crate) is_paused: bool,
     /// Why the last attempt failed.
-    pub(in crate::durable) error: Option<String>,
+    pub(crate) error: Option<String>,
     /// Set if the progress began with another number of shards. A rebuild clears it.
-    pub(in crate::durable) imported: Option<Arc<ImportedCursor>>,
+    pub(crate) imported: Option<Arc<ImportedCursor>>,
 }
 
 /// Consecutive items of one entity in the feed. The events themselves are stored with the entity.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(in crate::durable) struct FeedEntry<'a> {
-    pub(in crate::durable) entity: &'a str,
+pub(crate) struct FeedEntry<'a> {
+    pub(crate) entity: &'a str,
     /// The number of the first item.
-    pub(in crate::durable) first: u64,
-    pub(in crate::durable) events: u64,
+    pub(crate) first: u64,
+    pub(crate) events: u64,
     /// Whether the deletion of the entity follows the events, as one more item.
-    pub(in crate::durable) is_deletion: bool,
+    pub(crate) is_deletion: bool,
     /// In milliseconds since the Unix epoch.
-    pub(in crate::durable) time: u64,
+    pub(crate) time: u64,
     /// The encoded [`Provenance`](super::provenance::Provenance) of the first item, or nothing.
     #[serde(with = "serde_bytes")]
-    pub(in crate::durable) provenance: &'a [u8],
+    pub(crate) provenance: &'a [u8],
 }
 
 impl FeedEntry<'_> {
-    pub(in crate::durable) fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.events + u64::from(self.is_deletion)
     }
 }
 
 /// How much of an entity's history is gone. It outlives the entity, so that numbers never repeat.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::durable) struct Marks {
+pub(crate) struct Marks {
     /// The revision at which the entity was last deleted.
-    pub(in crate::durable) deleted: u64,
+    pub(crate) deleted: u64,
     /// The last event for which there has been a [`Trim`].
-    pub(in crate::durable) trimmed: u64,
+    pub(crate) trimmed: u64,
 }
 
 /// The content of a message or a timer. The short names keep it small on the wire.
@@ -220,7 +220,7 @@ pub(crate) struct Body {
     #[serde(rename = "p")]
     pub(crate) payload: Bytes,
     #[serde(rename = "t")]
-    pub(in crate::durable) timer: Option<Box<Timer>>,
+    pub(crate) timer: Option<Box<Timer>>,
     /// The span that has sent the message or set the timer.
     #[serde(rename = "c")]
     pub(crate) cause: Option<Box<TraceParent>>,
@@ -229,11 +229,11 @@ pub(crate) struct Body {
     pub(crate) callback: Option<Box<Callback>>,
     /// Set if this is itself an outcome.
     #[serde(rename = "o")]
-    pub(in crate::durable) outcome: Option<Box<StoredOutcome>>,
+    pub(crate) outcome: Option<Box<StoredOutcome>>,
 }
 
 impl Body {
-    pub(in crate::durable) const fn message(payload: Bytes) -> Self {
+    pub(crate) const fn message(payload: Bytes) -> Self {
         Self {
             payload,
             timer: None,
@@ -244,30 +244,30 @@ impl Body {
     }
 
     /// Returns the size of the user's values in it.
-    pub(in crate::durable) fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         let callback = self.callback.as_ref().map(|it| &it.command);
         let result = self.outcome.as_ref().and_then(|it| it.result.as_ref().ok());
         self.payload.len() + callback.map_or(0, Bytes::len) + result.map_or(0, Bytes::len)
     }
 
     /// Returns whether this stands for a discarded message, which has no command.
-    pub(in crate::durable) const fn is_discarded(&self) -> bool {
+    pub(crate) const fn is_discarded(&self) -> bool {
         self.payload.is_empty()
     }
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(in crate::durable) struct Timer {
-    pub(in crate::durable) name: String,
+pub(crate) struct Timer {
+    pub(crate) name: String,
     /// The time that the schedule names. The position is later if that had already passed.
-    pub(in crate::durable) scheduled: u64,
-    pub(in crate::durable) repeat: Option<Repeat>,
+    pub(crate) scheduled: u64,
+    pub(crate) repeat: Option<Repeat>,
 }
 
 /// A small part of a commit that gets no record of its own. See
 /// [`Tail`](crate::durable::shard::tail::Tail).
 #[derive(Serialize, Deserialize)]
-pub(in crate::durable) enum TailEntry<'a> {
+pub(crate) enum TailEntry<'a> {
     Feed(#[serde(borrow)] FeedEntry<'a>),
     Reply {
         id: CallId,
@@ -286,7 +286,7 @@ pub(in crate::durable) enum TailEntry<'a> {
 
 impl<'a> TailEntry<'a> {
     /// Decodes consecutive entries. It ends after an error.
-    pub(in crate::durable) fn decode_all(
+    pub(crate) fn decode_all(
         mut bytes: &'a [u8],
     ) -> impl Iterator<Item = Result<Self, CodecError>> {
         std::iter::from_fn(move || {
@@ -305,19 +305,19 @@ impl<'a> TailEntry<'a> {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(in crate::durable) struct StoredRequest<'a> {
+pub(crate) struct StoredRequest<'a> {
     /// A hash would not do, because the next release may encode the same command differently. It
     /// is empty if the ID was generated.
     #[serde(with = "serde_bytes")]
-    pub(in crate::durable) command: &'a [u8],
+    pub(crate) command: &'a [u8],
     #[serde(with = "serde_bytes")]
-    pub(in crate::durable) reply: &'a [u8],
+    pub(crate) reply: &'a [u8],
 }
 
 /// What an entity has handled of one sender. Times are those of the sender's wall clock, in
 /// milliseconds since the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::durable) enum Inbox {
+pub(crate) enum Inbox {
     /// The messages up to `last`, of which the latest was committed at `since`.
     Messages { last: MessageId, since: u64 },
     /// A step of the saga with this number, which started at `since`.
@@ -363,14 +363,14 @@ impl StepReply {
 }
 
 impl Inbox {
-    pub(in crate::durable) const fn since(&self) -> u64 {
+    pub(crate) const fn since(&self) -> u64 {
         match *self {
             Self::Messages { since, .. } | Self::Step { since, .. } => since,
         }
     }
 
     /// Returns the key of the record that `sender` has for as long as it can repeat this.
-    pub(in crate::durable) fn sender_record(&self, sender: &str) -> Vec<u8> {
+    pub(crate) fn sender_record(&self, sender: &str) -> Vec<u8> {
         match *self {
             Self::Messages { last, .. } => ShardKey::Queue(Position { due: 0, id: last }).encode(),
             Self::Step { saga, .. } => EntityKeys(sender).unfinished_saga(saga),
@@ -379,30 +379,30 @@ impl Inbox {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(in crate::durable) struct StoredSnapshot<'a> {
+pub(crate) struct StoredSnapshot<'a> {
     /// The number of events or changes that the state includes.
-    pub(in crate::durable) revision: u64,
+    pub(crate) revision: u64,
     /// The number of records that hold the state instead of `state`.
-    pub(in crate::durable) parts: u32,
+    pub(crate) parts: u32,
     #[serde(with = "serde_bytes")]
-    pub(in crate::durable) state: &'a [u8],
+    pub(crate) state: &'a [u8],
 }
 
 /// An encoded event, and then its time in eight bytes. In this order, the event is not copied.
-pub(in crate::durable) struct StoredEvent<'a> {
-    pub(in crate::durable) event: &'a [u8],
+pub(crate) struct StoredEvent<'a> {
+    pub(crate) event: &'a [u8],
     /// In milliseconds since the Unix epoch.
-    pub(in crate::durable) time: u64,
+    pub(crate) time: u64,
 }
 
 impl<'a> StoredEvent<'a> {
-    pub(in crate::durable) fn encode(mut event: Vec<u8>, time: u64) -> Vec<u8> {
+    pub(crate) fn encode(mut event: Vec<u8>, time: u64) -> Vec<u8> {
         event.reserve_exact(size_of::<u64>());
         event.extend_from_slice(&time.to_be_bytes());
         event
     }
 
-    pub(in crate::durable) fn decode(value: &'a [u8]) -> Result<Self, CodecError> {
+    pub(crate) fn decode(value: &'a [u8]) -> Result<Self, CodecError> {
         let parts = value.split_last_chunk();
         let (event, time) = parts.ok_or_else(|| CodecError::new("a stored event is corrupt"))?;
         let time = u64::from_be_bytes(*time);
@@ -411,25 +411,25 @@ impl<'a> StoredEvent<'a> {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(in crate::durable) struct StoredParked {
-    pub(in crate::durable) sender: Arc<str>,
-    pub(in crate::durable) to: Address,
-    pub(in crate::durable) timer: Option<String>,
-    pub(in crate::durable) parked_at: u64,
-    pub(in crate::durable) attempts: u32,
-    pub(in crate::durable) error: String,
+pub(crate) struct StoredParked {
+    pub(crate) sender: Arc<str>,
+    pub(crate) to: Address,
+    pub(crate) timer: Option<String>,
+    pub(crate) parked_at: u64,
+    pub(crate) attempts: u32,
+    pub(crate) error: String,
 }
 
 /// The failures of a message or a timer that is not parked yet.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(in crate::durable) struct StoredRetry {
-    pub(in crate::durable) attempts: u32,
+pub(crate) struct StoredRetry {
+    pub(crate) attempts: u32,
     /// The time of the next attempt, in milliseconds since the Unix epoch.
-    pub(in crate::durable) due: u64,
+    pub(crate) due: u64,
 }
 
 /// Returns the keys that mark the undelivered starts of a saga.
-pub(in crate::durable) fn saga_starts(name: &str, id: &str) -> Range<Vec<u8>> {
+pub(crate) fn saga_starts(name: &str, id: &str) -> Range<Vec<u8>> {
     let hash = digest(&encode(&(name, id))).map(u64::to_be_bytes);
     [&[STARTS], hash.as_flattened()].concat()..[&[STARTS], hash.as_flattened(), &[END]].concat()
 }
@@ -443,7 +443,7 @@ impl Address {
     }
 
     /// Returns the key that marks the message at `position`, if that starts a saga.
-    pub(in crate::durable) fn start_mark(&self, position: Position) -> Option<Vec<u8>> {
+    pub(crate) fn start_mark(&self, position: Position) -> Option<Vec<u8>> {
         match &self.destination {
             Destination::Sagas(name) if !position.is_timer() => {
                 Some(position.after(&saga_starts(name, &self.key).start))
@@ -454,7 +454,7 @@ impl Address {
 }
 
 /// Like [`encode`], at the end of `bytes`.
-pub(in crate::durable) fn encode_into(value: &impl Serialize, bytes: &mut Vec<u8>) {
+pub(crate) fn encode_into(value: &impl Serialize, bytes: &mut Vec<u8>) {
     let encoded = postcard::to_extend(value, std::mem::take(bytes));
     *bytes = encoded.expect("the built-in types are serializable");
 }
@@ -467,7 +467,7 @@ pub(crate) fn decode<'a, T: Deserialize<'a>>(value: &'a [u8]) -> Result<T, Codec
 }
 
 /// Returns a hash of `bytes` that is the same in every release.
-pub(in crate::durable) fn digest(bytes: &[u8]) -> [u64; 2] {
+pub(crate) fn digest(bytes: &[u8]) -> [u64; 2] {
     let hash = SipHasher13::new().hash(bytes);
     [hash.h1, hash.h2]
 }
@@ -492,17 +492,17 @@ pub(crate) fn last_number(key: &[u8]) -> Result<u64, CodecError> {
 }
 
 /// Returns the key of the row of the feed that ends at `offset`.
-pub(in crate::durable) fn feed_row(offset: u64) -> Vec<u8> {
+pub(crate) fn feed_row(offset: u64) -> Vec<u8> {
     [&[FEED][..], &offset.to_be_bytes()].concat()
 }
 
 /// Returns the keys of the rows with the items from `offset` on.
-pub(in crate::durable) fn feed_from(offset: u64) -> Range<Vec<u8>> {
+pub(crate) fn feed_from(offset: u64) -> Range<Vec<u8>> {
     successor(&feed_row(offset))..vec![KEYS]
 }
 
 /// Returns the entries of a row of the feed, each with the offset of its first item.
-pub(in crate::durable) fn decode_feed_row<'a>(
+pub(crate) fn decode_feed_row<'a>(
     key: &[u8],
     mut value: &'a [u8],
 ) -> Result<Vec<(u64, FeedEntry<'a>)>, CodecError> {
@@ -524,12 +524,12 @@ pub(in crate::durable) fn decode_feed_row<'a>(
 }
 
 /// Returns the keys that list the entities after `entity`. No entity has the empty key.
-pub(in crate::durable) fn listed_after(entity: &str) -> Range<Vec<u8>> {
+pub(crate) fn listed_after(entity: &str) -> Range<Vec<u8>> {
     successor(&EntityKeys(entity).listing())..vec![KEYS + 1]
 }
 
 /// Returns the entity that a key in the range of [`listed_after`] lists.
-pub(in crate::durable) fn decode_listing(key: &[u8]) -> Result<&str, CodecError> {
+pub(crate) fn decode_listing(key: &[u8]) -> Result<&str, CodecError> {
     decode_text(key, key.get(1..).unwrap_or_default())
 }
 
@@ -557,7 +557,7 @@ impl<'a> ShardKey<'a> {
         }
     }
 
-    pub(in crate::durable) fn decode(key: &'a [u8]) -> Result<Self, CodecError> {
+    pub(crate) fn decode(key: &'a [u8]) -> Result<Self, CodecError> {
         match (key, Position::split_off(key)) {
             (TAIL, _) => Ok(Self::Tail),
             ([HEAD], _) => Ok(Self::Head),
@@ -570,20 +570,20 @@ impl<'a> ShardKey<'a> {
         }
     }
 
-    pub(in crate::durable) fn all() -> Range<Vec<u8>> {
+    pub(crate) fn all() -> Range<Vec<u8>> {
         TAIL.to_vec()..vec![ENTITIES]
     }
 
     /// Returns the keys of the tail, the head and the cursors.
-    pub(in crate::durable) fn progress() -> Range<Vec<u8>> {
+    pub(crate) fn progress() -> Range<Vec<u8>> {
         TAIL.to_vec()..vec![REPLIES]
     }
 
-    pub(in crate::durable) fn parked() -> Range<Vec<u8>> {
+    pub(crate) fn parked() -> Range<Vec<u8>> {
         vec![PARKED]..vec![QUEUE]
     }
 
-    pub(in crate::durable) fn queue_from(position: Position) -> Range<Vec<u8>> {
+    pub(crate) fn queue_from(position: Position) -> Range<Vec<u8>> {
         Self::Queue(position).encode()..vec![ENTITIES]
     }
 }
@@ -594,7 +594,7 @@ pub(crate) struct EntityKeys<'a>(pub(crate) &'a str);
 
 /// A record that is read when an entity is loaded.
 #[derive(Clone, Copy)]
-pub(in crate::durable) enum StateKey<'a> {
+pub(crate) enum StateKey<'a> {
     Timer(&'a str, Position),
     Task(&'a str, Position),
     Marks,
@@ -609,11 +609,11 @@ impl EntityKeys<'_> {
     }
 
     /// With the position in the key, no tick has to pass the dead rows of the earlier ones.
-    pub(in crate::durable) fn timer(self, name: &str, position: Position) -> Vec<u8> {
+    pub(crate) fn timer(self, name: &str, position: Position) -> Vec<u8> {
         self.key(TIMER, &position.after(name.as_bytes()))
     }
 
-    pub(in crate::durable) fn task(self, name: &str, position: Position) -> Vec<u8> {
+    pub(crate) fn task(self, name: &str, position: Position) -> Vec<u8> {
         let (entity, name) = (self.0.as_bytes(), name.as_bytes());
         [
             &[ENTITIES],
@@ -625,68 +625,62 @@ impl EntityKeys<'_> {
         .concat()
     }
 
-    pub(in crate::durable) fn ended_task(self, end: Position) -> Vec<u8> {
+    pub(crate) fn ended_task(self, end: Position) -> Vec<u8> {
         let inverted = Position::from(<[u64; 3]>::from(end).map(|it| !it));
         self.key(ENDED, inverted.to_bytes().as_flattened())
     }
 
     /// Returns the keys of the pending tasks, and of those that have ended.
-    pub(in crate::durable) fn task_ranges(self) -> [Range<Vec<u8>>; 2] {
+    pub(crate) fn task_ranges(self) -> [Range<Vec<u8>>; 2] {
         [
             self.key(TIMER, &[END])..self.marks(),
             self.key(ENDED, &[])..self.key(ENDED + 1, &[]),
         ]
     }
 
-    pub(in crate::durable) fn skip(self) -> Vec<u8> {
+    pub(crate) fn skip(self) -> Vec<u8> {
         self.key(SKIP, &[])
     }
 
-    pub(in crate::durable) fn listing(self) -> Vec<u8> {
+    pub(crate) fn listing(self) -> Vec<u8> {
         [&[KEYS], self.0.as_bytes()].concat()
     }
 
-    pub(in crate::durable) fn marks(self) -> Vec<u8> {
+    pub(crate) fn marks(self) -> Vec<u8> {
         self.key(MARKS, &[])
     }
 
-    pub(in crate::durable) fn part(self, revision: u64, index: u32) -> Vec<u8> {
+    pub(crate) fn part(self, revision: u64, index: u32) -> Vec<u8> {
         self.key(
             PART,
             &[&revision.to_be_bytes()[..], &index.to_be_bytes()].concat(),
         )
     }
 
-    pub(in crate::durable) fn events(self, numbers: Range<u64>) -> Range<Vec<u8>> {
+    pub(crate) fn events(self, numbers: Range<u64>) -> Range<Vec<u8>> {
         self.event(numbers.start)..self.event(numbers.end)
     }
 
-    pub(in crate::durable) fn snapshot(self) -> Vec<u8> {
+    pub(crate) fn snapshot(self) -> Vec<u8> {
         self.key(SNAPSHOT, &[])
     }
 
-    pub(in crate::durable) fn event(self, number: u64) -> Vec<u8> {
+    pub(crate) fn event(self, number: u64) -> Vec<u8> {
         self.key(EVENT, &number.to_be_bytes())
     }
 
-    pub(in crate::durable) fn inbox(self, sender_type: &str, sender: &str) -> Vec<u8> {
+    pub(crate) fn inbox(self, sender_type: &str, sender: &str) -> Vec<u8> {
         let suffix = [sender_type.as_bytes(), &[END], sender.as_bytes()];
         self.key(INBOX, &suffix.concat())
     }
 
-    pub(in crate::durable) fn step(
-        self,
-        sender_type: &str,
-        sender: &str,
-        saga: u64,
-        step: u32,
-    ) -> Vec<u8> {
+    pub(crate) fn step(self, sender_type: &str, sender: &str, saga: u64, step: u32) -> Vec<u8> {
         let inbox = self.inbox(sender_type, sender);
         [&inbox[..], &[END], &saga.to_be_bytes(), &step.to_be_bytes()].concat()
     }
 
     /// Returns the sender's type and the sender in a key of the inbox.
-    pub(in crate::durable) fn decode_sender(self, key: &[u8]) -> Result<[&str; 2], CodecError> {
+    pub(crate) fn decode_sender(self, key: &[u8]) -> Result<[&str; 2], CodecError> {
         let suffix = key.strip_prefix(&self.key(INBOX, &[])[..]);
         let mut texts = suffix.unwrap_or_default().split(|byte| *byte == END);
         let mut next = || decode_text(key, texts.next().ok_or_else(|| corrupt(key))?);
@@ -697,21 +691,21 @@ impl EntityKeys<'_> {
         self.key(UNFINISHED, &saga.to_be_bytes())
     }
 
-    pub(in crate::durable) fn request(self, id: &[u8]) -> Vec<u8> {
+    pub(crate) fn request(self, id: &[u8]) -> Vec<u8> {
         self.key(REQUEST, id)
     }
 
-    pub(in crate::durable) fn requests(self) -> Range<Vec<u8>> {
+    pub(crate) fn requests(self) -> Range<Vec<u8>> {
         self.key(REQUEST, &[])..self.key(PART, &[])
     }
 
     /// Returns the keys of the timers, the marks, the snapshot and the events.
-    pub(in crate::durable) fn state(self) -> Range<Vec<u8>> {
+    pub(crate) fn state(self) -> Range<Vec<u8>> {
         self.key(TIMER, &[])..self.key(INBOX, &[])
     }
 
     /// Decodes a key in the range of [`state`](Self::state).
-    pub(in crate::durable) fn decode(self, key: &[u8]) -> Result<StateKey<'_>, CodecError> {
+    pub(crate) fn decode(self, key: &[u8]) -> Result<StateKey<'_>, CodecError> {
         let decoded = match key.get(self.0.len() + 2..) {
             Some([TIMER, rest @ ..]) => Position::split_off(rest).and_then(|(name, position)| {
                 Some(match name {
@@ -742,13 +736,13 @@ impl Position {
     }
 
     /// Returns the prefix and the position of such a key.
-    pub(in crate::durable) fn split_off(key: &[u8]) -> Option<(&[u8], Self)> {
+    pub(crate) fn split_off(key: &[u8]) -> Option<(&[u8], Self)> {
         let (prefix, numbers) = key.split_last_chunk::<24>()?;
         let numbers: [[u8; 8]; 3] = numbers.as_chunks().0.try_into().ok()?;
         Some((prefix, numbers.map(u64::from_be_bytes).into()))
     }
 
-    pub(in crate::durable) const fn first_at(due: u64) -> Self {
+    pub(crate) const fn first_at(due: u64) -> Self {
         let id = MessageId {
             generation: 0,
             counter: 0,
@@ -756,7 +750,7 @@ impl Position {
         Self { due, id }
     }
 
-    pub(in crate::durable) const fn successor(mut self) -> Self {
+    pub(crate) const fn successor(mut self) -> Self {
         self.id.counter += 1;
         self
     }

@@ -23,24 +23,24 @@ use super::records::{Body, END, FAILING, Position, TASKS, corrupt, decode_text, 
 use crate::durable::attempt::{Task, TaskError, TaskState};
 
 /// The most bytes of a task's error that are stored.
-pub(in crate::durable) const MAX_ERROR_LEN: usize = 500;
+pub(crate) const MAX_ERROR_LEN: usize = 500;
 
 /// The handler that gets an outcome.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Callback {
     /// Its command, with a placeholder for the outcome. So the usual migration applies.
-    pub(in crate::durable) command: Bytes,
+    pub(crate) command: Bytes,
     /// Whether the value is a `Result`, of which the handler wants only what is in the `Ok`.
-    pub(in crate::durable) is_flattened: bool,
+    pub(crate) is_flattened: bool,
 }
 
 /// What replaces the placeholder in the command of a [`Callback`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::durable) struct StoredOutcome {
+pub(crate) struct StoredOutcome {
     /// The value is a record of the codec, or a [`StepReply`](super::records::StepReply).
-    pub(in crate::durable) result: Result<Bytes, TaskError>,
-    pub(in crate::durable) is_flattened: bool,
-    pub(in crate::durable) task: Option<Task>,
+    pub(crate) result: Result<Bytes, TaskError>,
+    pub(crate) is_flattened: bool,
+    pub(crate) task: Option<Task>,
 }
 
 impl Callback {
@@ -66,36 +66,36 @@ impl Callback {
 
 /// What an operator sees of a task. Times are in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::durable) struct TaskSummary {
-    pub(in crate::durable) entity: Arc<str>,
-    pub(in crate::durable) name: String,
-    pub(in crate::durable) kind: Arc<str>,
+pub(crate) struct TaskSummary {
+    pub(crate) entity: Arc<str>,
+    pub(crate) name: String,
+    pub(crate) kind: Arc<str>,
     /// What it shares a limit and its turns by. It can be empty.
-    pub(in crate::durable) key: Arc<str>,
-    pub(in crate::durable) started_at: u64,
+    pub(crate) key: Arc<str>,
+    pub(crate) started_at: u64,
     /// The number of attempts that have ended.
-    pub(in crate::durable) attempts: u32,
-    pub(in crate::durable) error: Option<String>,
-    pub(in crate::durable) state: TaskState,
+    pub(crate) attempts: u32,
+    pub(crate) error: Option<String>,
+    pub(crate) state: TaskState,
     /// Once the task has ended, the due time is that of its end.
-    pub(in crate::durable) position: Position,
+    pub(crate) position: Position,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(in crate::durable) struct StoredTask {
-    pub(in crate::durable) summary: TaskSummary,
+pub(crate) struct StoredTask {
+    pub(crate) summary: TaskSummary,
     /// The arguments, as a command.
-    pub(in crate::durable) payload: Bytes,
-    pub(in crate::durable) callback: Option<Callback>,
+    pub(crate) payload: Bytes,
+    pub(crate) callback: Option<Callback>,
     /// The span that has started it.
-    pub(in crate::durable) cause: Option<TraceParent>,
+    pub(crate) cause: Option<TraceParent>,
     /// The delay before the next attempt. It is `None` until one has failed or was interrupted.
-    pub(in crate::durable) delay: Option<Duration>,
+    pub(crate) delay: Option<Duration>,
 }
 
 impl StoredTask {
     /// Returns the message that passes `result` to the task's handler, if it has one.
-    pub(in crate::durable) fn outcome(
+    pub(crate) fn outcome(
         &self,
         entity_type: &str,
         result: Result<Bytes, TaskError>,
@@ -110,13 +110,13 @@ impl StoredTask {
 }
 
 impl TaskSummary {
-    pub(in crate::durable) fn idempotency_key(&self, entity_type: &str) -> String {
+    pub(crate) fn idempotency_key(&self, entity_type: &str) -> String {
         let identity = (entity_type, &self.entity, self.position.id, self.started_at);
         let [high, low] = digest(&encode(&identity));
         format!("{:032x}", u128::from(high) << 64 | u128::from(low))
     }
 
-    pub(in crate::durable) fn next_attempt(&self, entity_type: &str) -> Task {
+    pub(crate) fn next_attempt(&self, entity_type: &str) -> Task {
         Task {
             name: self.name.clone(),
             idempotency_key: self.idempotency_key(entity_type),
@@ -124,11 +124,11 @@ impl TaskSummary {
         }
     }
 
-    pub(in crate::durable) fn set_error(&mut self, error: &str) {
+    pub(crate) fn set_error(&mut self, error: &str) {
         self.error = Some(error[..error.floor_char_boundary(MAX_ERROR_LEN)].to_owned());
     }
 
-    pub(in crate::durable) fn queue_key(&self) -> TaskKey<'_> {
+    pub(crate) fn queue_key(&self) -> TaskKey<'_> {
         TaskKey {
             kind: &self.kind,
             key: &self.key,
@@ -136,25 +136,25 @@ impl TaskSummary {
         }
     }
 
-    pub(in crate::durable) fn failing_key(&self) -> Option<Vec<u8>> {
+    pub(crate) fn failing_key(&self) -> Option<Vec<u8>> {
         self.error.as_ref().map(|_| self.position.after(&[FAILING]))
     }
 }
 
 /// The key of a [`StoredTask`].
 #[derive(Clone, Copy)]
-pub(in crate::durable) struct TaskKey<'a> {
-    pub(in crate::durable) kind: &'a str,
-    pub(in crate::durable) key: &'a str,
-    pub(in crate::durable) position: Position,
+pub(crate) struct TaskKey<'a> {
+    pub(crate) kind: &'a str,
+    pub(crate) key: &'a str,
+    pub(crate) position: Position,
 }
 
 impl<'a> TaskKey<'a> {
-    pub(in crate::durable) fn all() -> Range<Vec<u8>> {
+    pub(crate) fn all() -> Range<Vec<u8>> {
         vec![TASKS]..vec![TASKS + 1]
     }
 
-    pub(in crate::durable) fn failing() -> Range<Vec<u8>> {
+    pub(crate) fn failing() -> Range<Vec<u8>> {
         vec![FAILING]..vec![FAILING + 1]
     }
 
@@ -170,16 +170,16 @@ impl<'a> TaskKey<'a> {
         .concat()
     }
 
-    pub(in crate::durable) fn encode(self) -> Vec<u8> {
+    pub(crate) fn encode(self) -> Vec<u8> {
         self.with_suffix(self.position.to_bytes().as_flattened())
     }
 
     /// Returns the keys of this task and the later ones with its kind and key.
-    pub(in crate::durable) fn and_later(self) -> Range<Vec<u8>> {
+    pub(crate) fn and_later(self) -> Range<Vec<u8>> {
         self.encode()..self.with_suffix(&[END])
     }
 
-    pub(in crate::durable) fn decode(bytes: &'a [u8]) -> Result<Self, CodecError> {
+    pub(crate) fn decode(bytes: &'a [u8]) -> Result<Self, CodecError> {
         let Some(([TASKS, texts @ ..], position)) = Position::split_off(bytes) else {
             return Err(corrupt(bytes));
         };

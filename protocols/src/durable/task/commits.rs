@@ -15,7 +15,7 @@ use crate::durable::store::task_records::{StoredTask, TaskSummary};
 use crate::durable::wire::Refusal;
 
 impl Commit {
-    pub(in crate::durable) fn put_task(&mut self, task: Arc<StoredTask>) {
+    pub(crate) fn put_task(&mut self, task: Arc<StoredTask>) {
         let summary = &task.summary;
         if let Some(key) = summary.failing_key() {
             self.put(key, encode(summary));
@@ -28,7 +28,7 @@ impl Commit {
         self.task_changes.push(TaskChange::Stored(task));
     }
 
-    pub(in crate::durable) fn delete_task(&mut self, summary: &TaskSummary) {
+    pub(crate) fn delete_task(&mut self, summary: &TaskSummary) {
         if let Some(key) = summary.failing_key() {
             self.delete(key);
         }
@@ -41,7 +41,7 @@ impl Commit {
 
 impl HostedType {
     /// Adds the end of `task` to `commit`. The caller must pass `result` to its handler.
-    pub(in crate::durable) fn end_task(
+    pub(crate) fn end_task(
         &self,
         commit: &mut Commit,
         ownership: Ownership,
@@ -88,7 +88,7 @@ impl HostedType {
         }
     }
 
-    pub(in crate::durable) fn add_cancellation(
+    pub(crate) fn add_cancellation(
         &self,
         commit: &mut Commit,
         ownership: Ownership,
@@ -104,7 +104,7 @@ impl HostedType {
 
     /// Stops the tasks that `commit` cancels, and adds their records, whose size it already has.
     /// Only under the lock is it certain whether an attempt has begun.
-    pub(in crate::durable) fn stop_cancelled(
+    pub(crate) fn stop_cancelled(
         &self,
         state: &mut State,
         ownership: Ownership,
@@ -123,7 +123,7 @@ impl HostedType {
     }
 
     /// Reads the pending task `name` of `entity`, without its arguments.
-    pub(in crate::durable) async fn read_task(
+    pub(crate) async fn read_task(
         &self,
         ownership: Ownership,
         entity: &str,
@@ -143,12 +143,7 @@ impl HostedType {
         })
     }
 
-    pub(in crate::durable) fn on_tasks_written(
-        &self,
-        state: &mut State,
-        shard: u32,
-        changes: Vec<TaskChange>,
-    ) {
+    pub(crate) fn on_tasks_written(&self, state: &mut State, shard: u32, changes: Vec<TaskChange>) {
         let now = self.wall_time();
         for change in changes {
             match change {
@@ -180,11 +175,7 @@ impl HostedType {
 
     /// Describes the tasks that run, or that are due within the longest default backoff. Moves
     /// `due_by` up to the outcomes in the queue.
-    pub(in crate::durable) fn unfinished_tasks(
-        &self,
-        state: &State,
-        due_by: &mut u64,
-    ) -> Vec<String> {
+    pub(crate) fn unfinished_tasks(&self, state: &State, due_by: &mut u64) -> Vec<String> {
         *due_by = self.latest_outcome.load(Ordering::Relaxed).max(*due_by);
         let (name, soon) = (&self.name, self.wall_time() + 60_000);
         let is_discovering = state.tasks.is_discovering();

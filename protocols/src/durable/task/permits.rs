@@ -18,7 +18,7 @@ use crate::durable::wire::{Grant, Refusal, Report, Request, Response, not_owned}
 use crate::host::Retry;
 
 /// The limiter runs where the entity with this key would.
-pub(in crate::durable) const LIMITER_KEY: &str = "greenroom.tasks";
+pub(crate) const LIMITER_KEY: &str = "greenroom.tasks";
 
 /// The keys in a report, besides as many as may be at their limit.
 const REPORTED_KEYS: usize = 64;
@@ -30,10 +30,10 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 const QUIET_OUTAGE: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
-pub(in crate::durable) struct HostedLimiter {
+pub(crate) struct HostedLimiter {
     limiter: Option<Limiter>,
     /// The nodes that wait until they should report again, by session.
-    pub(in crate::durable) waiters: BTreeMap<u64, Response<()>>,
+    pub(crate) waiters: BTreeMap<u64, Response<()>>,
 }
 
 impl Report {
@@ -51,7 +51,7 @@ impl HostedType {
         Ok((hosted, epoch))
     }
 
-    pub(in crate::durable) fn on_report(&self, report: Report) -> Result<Grant, Refusal> {
+    pub(crate) fn on_report(&self, report: Report) -> Result<Grant, Refusal> {
         let (mut hosted, epoch) = self.leased_limiter()?;
         let HostedLimiter { limiter, waiters } = &mut *hosted;
         let limiter = limiter
@@ -66,7 +66,7 @@ impl HostedType {
         Ok(grant)
     }
 
-    pub(in crate::durable) fn on_await_permits(&self, session: u64, reply: Response<()>) {
+    pub(crate) fn on_await_permits(&self, session: u64, reply: Response<()>) {
         let Ok((mut hosted, _)) = self.leased_limiter() else {
             return reply.send(Err(not_owned()));
         };
@@ -78,7 +78,7 @@ impl HostedType {
     }
 
     /// Reports to the limiter, even without limits, so that the next release can have some.
-    pub(in crate::durable) async fn run_permits(self: Arc<Self>) -> Infallible {
+    pub(crate) async fn run_permits(self: Arc<Self>) -> Infallible {
         let runtime = &self.runtime;
         let mut retry = Retry::new(RETRY_DELAYS, runtime.system());
         let session = runtime.sharding().unique_number(runtime.system());

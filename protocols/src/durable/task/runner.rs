@@ -58,7 +58,7 @@ impl Drop for CloseOnDrop<'_> {
 }
 
 impl HostedType {
-    pub(in crate::durable) async fn run_tasks(self: Arc<Self>) -> Infallible {
+    pub(crate) async fn run_tasks(self: Arc<Self>) -> Infallible {
         let _guard = CloseOnDrop(&self);
         let sharding = self.runtime.sharding();
         let has_limits = self.entity_type.task_kinds.iter().any(TaskKind::is_limited);
@@ -291,7 +291,7 @@ impl HostedType {
     }
 
     /// Returns what `callback` gets for an encoded result.
-    pub(in crate::durable) fn limit_result(
+    pub(crate) fn limit_result(
         &self,
         callback: &Callback,
         value: Result<Vec<u8>, CodecError>,
@@ -309,7 +309,7 @@ impl HostedType {
 
     /// Returns the most bytes of a task's arguments or result, together with its callback. The rest
     /// of a commit has room for the longest keys and errors.
-    pub(in crate::durable) fn max_task_size(&self) -> usize {
+    pub(crate) fn max_task_size(&self) -> usize {
         let size = self.max_commit_size();
         size - (size / 2).min(16 << 10)
     }

@@ -22,7 +22,7 @@ use crate::durable::wire::{Demand, Permit};
 const MAX_READ_LEN: usize = 64;
 
 /// Times are in milliseconds since the Unix epoch.
-pub(in crate::durable) struct TaskTable {
+pub(crate) struct TaskTable {
     kinds: BTreeMap<&'static str, KindQueue>,
     shards: BTreeMap<u32, ShardTasks>,
     jobs: Vec<Job>,
@@ -94,26 +94,26 @@ impl ShardTasks {
     }
 }
 
-pub(in crate::durable) struct KindQueue {
-    pub(in crate::durable) kind: TaskKind,
+pub(crate) struct KindQueue {
+    pub(crate) kind: TaskKind,
     keys: BTreeMap<Arc<str>, KeyQueue>,
     turns: BTreeMap<KeyTurn, Arc<str>>,
     next_turn: u64,
     /// A slot is taken from the read of a task until the end of its attempt is durable.
-    pub(in crate::durable) slots: usize,
+    pub(crate) slots: usize,
     /// The limiter's permits, by key. One is returned as soon as its attempt ends.
     permits: BTreeMap<Arc<str>, usize>,
     /// The slots whose attempts have ended, by key, if keys have a limit.
     ending: BTreeMap<Arc<str>, usize>,
-    pub(in crate::durable) counters: TaskCounters,
+    pub(crate) counters: TaskCounters,
 }
 
 #[derive(Default)]
-pub(in crate::durable) struct TaskCounters {
-    pub(in crate::durable) attempts: u64,
-    pub(in crate::durable) failures: u64,
-    pub(in crate::durable) completed: u64,
-    pub(in crate::durable) unsuccessful: u64,
+pub(crate) struct TaskCounters {
+    pub(crate) attempts: u64,
+    pub(crate) failures: u64,
+    pub(crate) completed: u64,
+    pub(crate) unsuccessful: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -149,12 +149,12 @@ fn subtract(counts: &mut BTreeMap<Arc<str>, usize>, key: &str, amount: usize) {
 
 impl KindQueue {
     /// Returns the number of keys that have waiting tasks.
-    pub(in crate::durable) fn key_count(&self) -> usize {
+    pub(crate) fn key_count(&self) -> usize {
         self.keys.len()
     }
 
     /// Returns the earliest due time of a waiting task. It takes linear time.
-    pub(in crate::durable) fn first_due(&self) -> Option<u64> {
+    pub(crate) fn first_due(&self) -> Option<u64> {
         self.keys
             .values()
             .flat_map(|it| &it.lanes)
@@ -281,7 +281,7 @@ impl KindQueue {
 
 // The shards and their stored tasks.
 impl TaskTable {
-    pub(in crate::durable) fn new(kinds: &[TaskKind], max_running: usize) -> Self {
+    pub(crate) fn new(kinds: &[TaskKind], max_running: usize) -> Self {
         let queue = |kind: &TaskKind| KindQueue {
             kind: kind.clone(),
             keys: BTreeMap::new(),
@@ -301,7 +301,7 @@ impl TaskTable {
         }
     }
 
-    pub(in crate::durable) fn kinds(&self) -> impl Iterator<Item = &KindQueue> {
+    pub(crate) fn kinds(&self) -> impl Iterator<Item = &KindQueue> {
         self.kinds.values()
     }
 
@@ -309,7 +309,7 @@ impl TaskTable {
         self.kinds.get_mut(name)
     }
 
-    pub(in crate::durable) fn open_shard(&mut self, ownership: Ownership) {
+    pub(crate) fn open_shard(&mut self, ownership: Ownership) {
         if self.kinds.is_empty() {
             return;
         }
@@ -325,7 +325,7 @@ impl TaskTable {
         self.jobs.push(Job::Discover(ownership));
     }
 
-    pub(in crate::durable) fn remove_shards(&mut self, is_lost: impl Fn(u32) -> bool) {
+    pub(crate) fn remove_shards(&mut self, is_lost: impl Fn(u32) -> bool) {
         let lost = self.shards.extract_if(.., |shard, _| is_lost(*shard));
         lost.for_each(|(_, shard)| shard.interrupt());
         for KindQueue { keys, turns, .. } in self.kinds.values_mut() {
@@ -353,11 +353,11 @@ impl TaskTable {
         }
     }
 
-    pub(in crate::durable) fn is_discovering(&self) -> bool {
+    pub(crate) fn is_discovering(&self) -> bool {
         self.shards.values().any(|it| !it.is_discovered)
     }
 
-    pub(in crate::durable) fn unknown_kinds(&self) -> BTreeSet<&str> {
+    pub(crate) fn unknown_kinds(&self) -> BTreeSet<&str> {
         self.shards
             .values()
             .flat_map(|it| &it.unknown_kinds)
@@ -379,7 +379,7 @@ impl TaskTable {
     }
 
     /// Returns whether the kind of `task` has room for its key.
-    pub(in crate::durable) fn has_room(&self, task: TaskKey<'_>, max_keys: usize) -> bool {
+    pub(crate) fn has_room(&self, task: TaskKey<'_>, max_keys: usize) -> bool {
         self.kinds
             .get(task.kind)
             .is_none_or(|it| it.keys.len() < max_keys || it.keys.contains_key(task.key))

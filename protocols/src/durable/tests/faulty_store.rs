@@ -15,7 +15,7 @@ use crate::durable::store::{EntityStore, Owner, Page, Rejection, Scan, ShardWrit
 use crate::journal::StorageError;
 
 /// The number of shards. Each half of them is a partition.
-pub(in crate::durable) const SHARDS: u32 = 4;
+pub(crate) const SHARDS: u32 = 4;
 
 /// Small, so that commits fill a write and a snapshot has several parts.
 const MAX_WRITE_SIZE: usize = 4_096;
@@ -35,15 +35,15 @@ pub(super) enum Faults {
 
 /// The records of one shard.
 #[derive(Debug, Default)]
-pub(in crate::durable) struct StoredShard {
-    pub(in crate::durable) sequence: u64,
-    pub(in crate::durable) records: BTreeMap<Vec<u8>, Vec<u8>>,
+pub(crate) struct StoredShard {
+    pub(crate) sequence: u64,
+    pub(crate) records: BTreeMap<Vec<u8>, Vec<u8>>,
     writes: Vec<ShardWrite>,
 }
 
 impl StoredShard {
     /// Applies `write`, which must be the next one or an exact repeat of an earlier one.
-    pub(in crate::durable) fn apply(&mut self, write: &ShardWrite) {
+    pub(crate) fn apply(&mut self, write: &ShardWrite) {
         if let Some(earlier) = self.writes.get(write.sequence as usize - 1) {
             assert_eq!(write, earlier, "a repeated write must not change");
             return;
@@ -90,7 +90,7 @@ impl StoredShard {
 }
 
 /// Returns the size of a call with `writes`, as [`EntityStore::max_write_size`] defines it.
-pub(in crate::durable) fn size_of_call(writes: &[Arc<ShardWrite>]) -> usize {
+pub(crate) fn size_of_call(writes: &[Arc<ShardWrite>]) -> usize {
     let mut size = 0;
     for write in writes {
         for (key, value) in &write.changes {
@@ -109,7 +109,7 @@ pub(in crate::durable) fn size_of_call(writes: &[Arc<ShardWrite>]) -> usize {
 
 /// A store for one entity type.
 #[derive(Debug)]
-pub(in crate::durable) struct FaultyStore {
+pub(crate) struct FaultyStore {
     contents: Mutex<Contents>,
     can_pipeline: bool,
 }
@@ -187,7 +187,7 @@ impl Contents {
 }
 
 impl FaultyStore {
-    pub(in crate::durable) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         let contents = Mutex::new(Contents {
             rng: SeededRng::new(seed),
             faults: Faults::None,
