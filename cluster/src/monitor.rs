@@ -322,7 +322,8 @@ pub(crate) fn singleton<A, F: Fn(Leadership) -> A>(
     }
 }
 
-/// Makes `runtime` report the activations of its entities, and lets a fault delay its attempts.
+/// Makes `runtime` report the activations of its entities and the invariants that it breaks, and
+/// lets a fault delay its attempts.
 pub(crate) fn durable_entities(monitor: Option<NodeMonitor>, runtime: &EntityRuntime) {
     if let Some(monitor) = monitor {
         let process = Arc::clone(&monitor.process);
@@ -332,6 +333,13 @@ pub(crate) fn durable_entities(monitor: Option<NodeMonitor>, runtime: &EntityRun
                 .get()
                 .is_some_and(|intercept| intercept(attempt))
         });
+
+        let reporter = monitor.clone();
+        runtime.check_invariants(move |violation| {
+            let node = &reporter.process.node;
+            reporter.monitor.report(format!("on {node}, {violation}"));
+        });
+
         runtime.observe_activations(move |name, key, lease| {
             let is_leased = Box::new(move || lease.epoch().is_some());
             monitor.on_activation(format!("entity {name}/{key}"), is_leased);

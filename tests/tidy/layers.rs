@@ -94,6 +94,7 @@ const PROTOCOLS_LAYERS: &[&str] = &[
 
 /// The layers of `protocols/src/durable`, lowest first. `durable/mod.rs` is above all of them.
 const DURABLE_LAYERS: &[&str] = &[
+    "invariant",
     "config",
     "schedule",
     "attempt",
@@ -105,53 +106,19 @@ const DURABLE_LAYERS: &[&str] = &[
     "capability",
     "shard",
     "reshard",
+    "effects",
     "delivery",
     "task",
-    "entity",
-    "client",
-    "projection",
+    "cursor",
+    "engine",
+    "handle",
+    "router",
+    "workers",
     "runtime",
-];
-
-/// The folders of `durable` that may also import `runtime`, because their tasks and calls are
-/// methods of its types.
-const DURABLE_TASK_FOLDERS: &[&str] = &[
-    "shard",
-    "delivery",
-    "task",
     "entity",
     "client",
     "projection",
 ];
-
-/// The files in those folders that define their state. They may not import `runtime`, so that they
-/// can be tested without a cluster.
-const DURABLE_STATE_FILES: &[&str] = &[
-    "shard/commit.rs",
-    "shard/queue.rs",
-    "shard/state.rs",
-    "shard/table.rs",
-    "shard/tail.rs",
-    "entity/request_filter.rs",
-    "projection/recent.rs",
-    "delivery/dispatcher.rs",
-    "delivery/queues.rs",
-    "projection/table.rs",
-    "task/limiter.rs",
-    "task/table.rs",
-];
-
-/// The parts of the state of an entity type, and the folders that own them.
-const DURABLE_STATE_OWNERS: &[(&str, &str)] = &[
-    ("shards", "shard"),
-    ("dispatcher", "delivery"),
-    ("queues", "delivery"),
-    ("tasks", "task"),
-    ("projections", "projection"),
-];
-
-/// The only upward call. A request about a projection is routed to its shard through an entity.
-const DURABLE_UPWARD_CALL: (&str, &str) = ("entity", "control");
 
 /// The layers of `cluster/src`, lowest first.
 const CLUSTER_LAYERS: &[&str] = &[
@@ -228,79 +195,8 @@ pub(crate) fn check_durable_imports(source: &Source) -> Vec<String> {
         return Vec::new();
     };
 
-    let is_state = DURABLE_STATE_FILES.contains(&&source.path[DURABLE_DIR.len()..]);
-    let may_use_runtime = DURABLE_TASK_FOLDERS.contains(&from) && !is_state;
     let targets = inner_imports(source, file, "durable");
-    let targets = targets.filter(|(_, to)| to != "runtime" || !may_use_runtime);
     check_order(source, DURABLE_LAYERS, from, targets)
-}
-
-/// Reports where a folder of `durable` uses the state of a higher one, or a method that it adds to
-/// `HostedType`. Neither needs an import.
-pub(crate) fn check_durable_calls(sources: &[Source]) -> Vec<String> {
-    let rank = |folder: &str| {
-        DURABLE_TASK_FOLDERS
-            .iter()
-            .position(|other| *other == folder)
-    };
-    let files = sources.iter().filter_map(|source| {
-        let folder = inner_module(source, DURABLE_DIR)?;
-        rank(folder).map(|_| (source, folder))
-    });
-
-    let mut owners = DURABLE_STATE_OWNERS.to_vec();
-    for (source, folder) in files.clone() {
-        owners.extend(
-            hosted_methods(source)
-                .into_iter()
-                .map(|hosted_method| (hosted_method, folder)),
-        );
-    }
-
-    let mut violations = Vec::new();
-    for (source, from) in files {
-        // Joined, because a chain of calls can span lines.
-        let code: String = source
-            .non_test_code()
-            .iter()
-            .map(|(_, line)| line.trim())
-            .collect();
-
-        for &(name, owner) in owners.iter().filter(|(_, owner)| rank(owner) > rank(from)) {
-            let calls = ["self", "host"].map(|receiver| format!("{receiver}.{name}("));
-            let fields = ["state", "state.lock()"].map(|receiver| format!("{receiver}.{name}."));
-            let is_used = calls
-                .iter()
-                .chain(&fields)
-                .any(|pattern| code.contains(pattern));
-            if is_used && (from, name) != DURABLE_UPWARD_CALL {
-                violations.push(format!(
-                    "{}: `{name}` belongs to `{owner}`; move this to `runtime/transitions.rs`",
-                    source.path
-                ));
-            }
-        }
-    }
-
-    violations
-}
-
-/// Returns the names of the methods that a file adds to `HostedType` for other files.
-fn hosted_methods(source: &Source) -> Vec<&str> {
-    let mut names = Vec::new();
-    let mut is_inside = false;
-    for (_, code) in source.non_test_code() {
-        if code.starts_with("impl") {
-            is_inside = code.starts_with("impl HostedType ");
-        } else if is_inside
-            && code.trim_start().starts_with("pub")
-            && let Some((_, signature)) = code.split_once(" fn ")
-        {
-            names.extend(signature.split(['(', '<']).next());
-        }
-    }
-
-    names
 }
 
 /// Returns the modules of the top-level module `parent` that a file imports, with their lines.
@@ -667,34 +563,19 @@ mod tests {
     }
 
     #[test]
-    fn only_the_tasks_of_durable_may_import_its_runtime() {
-        let count = |file: &str, text: &str| {
-            let source = Source::new(&format!("{DURABLE_DIR}{file}"), text);
-            check_durable_imports(&source).len()
-        };
-        let runtime = "use crate::durable::runtime::EntityRuntime;";
-        assert_eq!(count("shard/writes.rs", runtime), 0);
-        assert_eq!(count("shard/table.rs", runtime), 1);
-        assert_eq!(count("wire.rs", runtime), 1);
-
-        let delivery = "use crate::durable::delivery::queues::ShardQueues;";
-        assert_eq!(count("shard/writes.rs", delivery), 1);
-        assert_eq!(count("entity/actor.rs", delivery), 0);
-    }
-
-    #[test]
-    fn upward_call_in_durable_is_reported() {
-        let count = |file: &str, text: &str| {
-            let method = "impl HostedType {\n    pub(crate) fn discard(&self) {}\n}";
-            let sources = [("delivery/parked.rs", method), (file, text)];
-            let sources =
-                sources.map(|(path, text)| Source::new(&format!("{DURABLE_DIR}{path}"), text));
-            check_durable_calls(&sources).len()
-        };
-
-        for text in ["self\n    .discard();", "self.state.lock().queues.park();"] {
-            assert_eq!(count("shard/writes.rs", text), 1, "{text}");
-            assert_eq!(count("entity/actor.rs", text), 0, "{text}");
+    fn upward_import_in_durable_is_reported() {
+        for (file, folder, count) in [
+            ("shard/table.rs", "runtime", 1),
+            ("shard/table.rs", "delivery", 1),
+            ("engine/writes.rs", "handle", 1),
+            ("workers/sender.rs", "runtime", 1),
+            ("workers/sender.rs", "engine", 0),
+            ("entity/actor.rs", "runtime", 0),
+        ] {
+            let import = format!("use crate::durable::{folder}::Item;");
+            let source = Source::new(&format!("{DURABLE_DIR}{file}"), &import);
+            let violations = check_durable_imports(&source);
+            assert_eq!(violations.len(), count, "{file}: {import}");
         }
     }
 

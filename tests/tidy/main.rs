@@ -82,7 +82,6 @@ fn layer_list_matches_the_remote_modules() {
 #[test]
 fn durable_modules_import_only_lower_layers() {
     check(layers::check_durable_imports);
-    assert_no_violations(&layers::check_durable_calls(&workspace_sources()));
 }
 
 #[test]

@@ -3,12 +3,16 @@
 use std::fmt;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use greenroom::codec::CodecError;
 use greenroom::{AskError, Failure};
 use greenroom_resilience::pipeline::{CallError, Rejected};
 use greenroom_resilience::{Backoff, Jitter, Outcome};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+
+/// An attempt of a task, which returns its encoded result.
+pub type AttemptFuture = BoxFuture<'static, Result<Result<Vec<u8>, CodecError>, StepError>>;
 
 /// A task, as its attempts and the handler of its outcome see it.
 ///

@@ -7,12 +7,18 @@ mod attempt;
 mod capability;
 mod client;
 mod config;
+mod cursor;
 mod delivery;
+mod effects;
+mod engine;
 mod entity;
 mod error;
+mod handle;
+mod invariant;
 mod partitions;
 mod projection;
 mod reshard;
+mod router;
 mod runtime;
 pub(crate) mod sagas;
 mod schedule;
@@ -20,26 +26,24 @@ mod shard;
 pub mod store;
 mod task;
 mod wire;
+mod workers;
 
 #[doc(hidden)]
-pub use attempt::TaskKind;
+pub use attempt::{AttemptFuture, TaskKind};
 pub use attempt::{StepError, Task, TaskError, TaskState};
 pub use client::calls::{Call, DurableEntities, EntityRef};
 pub use client::history::RecordedEvent;
-#[doc(hidden)]
-pub use client::interception::InterceptedAttempt;
 pub use client::parked::ParkedMessage;
 pub use client::repair::{EntityInfo, TimerInfo};
 pub use client::subscription::{Subscription, Update};
 pub use client::tasks::TaskInfo;
 pub use config::{DurableConfig, DurableConfigExt};
 pub use entity::context::{EntityContext, Outgoing};
+pub use entity::definition::{CommandTarget, DurableEntity, NoEvents};
 #[doc(hidden)]
 pub use entity::definition::{
-    AttemptFuture, DetectRejection, EncodedOutcome, HandlerReply, Output, Probe, TaskArgument,
-    TaskResult,
+    DetectRejection, EncodedOutcome, HandlerReply, Output, Probe, TaskArgument, TaskResult,
 };
-pub use entity::definition::{CommandTarget, DurableEntity, NoEvents};
 #[doc(hidden)]
 pub use entity::reply_types::{ReplyType, ReplyTypes, SkipReplyType};
 pub use entity::starts::{NewTask, Question, Started, Then};
@@ -53,6 +57,8 @@ pub use projection::ProjectionTransaction;
 pub use projection::{
     Change, FeedItem, Outbox, Projection, ProjectionAction, ProjectionRef, ProjectionStatus,
 };
+#[doc(hidden)]
+pub use router::interception::InterceptedAttempt;
 pub use runtime::EntityRuntime;
 pub use sagas::SagaName;
 pub use schedule::{InvalidSchedule, Schedule, Tick};
@@ -66,12 +72,13 @@ pub(crate) use store::records::FORMAT;
 pub(crate) use capability::{Capability, is_variant_of};
 pub(crate) use client::calls::StepCall;
 pub(crate) use client::stored_work::{StoredWork, Visitor};
-pub(crate) use entity::instance::{MigrateReply, migrate_reply};
-pub(crate) use runtime::hosted_type::HostedType;
+pub(crate) use engine::BacklogLimit;
+pub(crate) use entity::instance::migrate_reply;
+pub(crate) use handle::{OwnedShard, SharedEngine};
+pub(crate) use runtime::registered::{MigrateReply, RegisteredType};
 pub(crate) use schedule::{MAX_MILLIS, millis, system_time};
 pub(crate) use shard::commit::Commit;
-pub(crate) use shard::state::{AwaitedWrite, Ownership};
-pub(crate) use shard::writes::RETRY_DELAYS;
+pub(crate) use shard::state::AwaitedWrite;
 pub(crate) use store::records::{
     Address, Body, Destination, END, EntityKeys, MessageId, Position, Queued, SAGAS, ShardKey,
     StepOutcome, StepReply, decode, encode, last_number, successor,
@@ -80,6 +87,7 @@ pub(crate) use store::task_records::Callback;
 pub(crate) use wire::{
     Message, Messages, Receipt, Refusal, Response, StepAction, StepId, TARGET, not_owned,
 };
+pub(crate) use workers::waiting::{RETRY_DELAYS, Woken, next_event};
 
 #[cfg(test)]
 mod tests;

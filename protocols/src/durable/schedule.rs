@@ -5,6 +5,15 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+/// One instant, by both clocks of a node.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Now {
+    /// The time since the type was started on this node. It never falls, and is never stored.
+    pub(crate) uptime: Duration,
+    /// The wall clock, in milliseconds since the Unix epoch.
+    pub(crate) wall: u64,
+}
+
 /// The end of the year 9999, which `SystemTime` can represent on every platform.
 pub(crate) const MAX_MILLIS: u64 = 253_402_300_799_999;
 
@@ -41,7 +50,7 @@ enum Start {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Repeat {
+pub(crate) enum Repeat {
     /// The period in milliseconds.
     Every(u64),
     /// An expression and a time zone. The variant stands for the dialect, which must not change.

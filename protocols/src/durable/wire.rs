@@ -15,7 +15,7 @@ use super::store::records::{Body, CallId, Inbox, Position};
 use super::store::task_records::StoredTask;
 
 /// The timeout of a request, which is the same as for an ask.
-pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The target of the `TRACE` events for commands, tasks and steps.
 pub(crate) const TARGET: &str = "greenroom::handlers";
@@ -25,7 +25,7 @@ pub(crate) type Response<T> = Reply<Result<T, Refusal>>;
 /// The message type of all durable entities. Commands travel encoded, because they are resent
 /// and stored.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Request {
+pub(crate) enum Request {
     #[serde(rename = "c")]
     Command(Box<Command>, Response<Bytes>),
     #[serde(rename = "d")]
@@ -44,16 +44,16 @@ pub(super) enum Request {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct AttemptEnd {
+pub(crate) struct AttemptEnd {
     /// The claim of the shard under which it has run.
-    pub(super) owner: Owner,
-    pub(super) task: Arc<StoredTask>,
-    pub(super) sequel: Sequel,
+    pub(crate) owner: Owner,
+    pub(crate) task: Arc<StoredTask>,
+    pub(crate) sequel: Sequel,
 }
 
 /// What follows an attempt of a task.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Sequel {
+pub(crate) enum Sequel {
     /// This replaces its record.
     Retry(Arc<StoredTask>),
     End(Result<Bytes, TaskError>),
@@ -61,66 +61,66 @@ pub(super) enum Sequel {
 
 /// All that the limiter needs to know about a node.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct Report {
+pub(crate) struct Report {
     /// A random number that identifies the process.
-    pub(super) session: u64,
+    pub(crate) session: u64,
     /// Rises with each report.
-    pub(super) number: u64,
+    pub(crate) number: u64,
     /// The epoch of the limiter that has answered last.
-    pub(super) limiter: Option<u64>,
+    pub(crate) limiter: Option<u64>,
     /// The epoch of each shard on which the node has the lease.
-    pub(super) epochs: Vec<Option<u64>>,
-    pub(super) kinds: BTreeMap<Arc<str>, Demand>,
+    pub(crate) epochs: Vec<Option<u64>>,
+    pub(crate) kinds: BTreeMap<Arc<str>, Demand>,
 }
 
 /// The permits of one kind of task that a node holds and wants, by key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Demand {
-    pub(super) max_concurrent: Option<usize>,
-    pub(super) max_per_key: Option<usize>,
+pub(crate) struct Demand {
+    pub(crate) max_concurrent: Option<usize>,
+    pub(crate) max_per_key: Option<usize>,
     /// The most further permits that it can use.
-    pub(super) room: usize,
-    pub(super) held: BTreeMap<Arc<str>, usize>,
-    pub(super) wanted: BTreeMap<Arc<str>, usize>,
+    pub(crate) room: usize,
+    pub(crate) held: BTreeMap<Arc<str>, usize>,
+    pub(crate) wanted: BTreeMap<Arc<str>, usize>,
 }
 
 /// The answer to a [`Report`].
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Grant {
+pub(crate) struct Grant {
     /// The epoch of the limiter. It has ignored a report that names another.
-    pub(super) limiter: u64,
-    pub(super) permits: Vec<Permit>,
+    pub(crate) limiter: u64,
+    pub(crate) permits: Vec<Permit>,
     /// The most keys of one kind that hold permits in the cluster.
-    pub(super) held_keys: usize,
-    pub(super) unreported_shards: usize,
+    pub(crate) held_keys: usize,
+    pub(crate) unreported_shards: usize,
 }
 
 /// Allows one attempt of a task.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Permit {
-    pub(super) kind: Arc<str>,
-    pub(super) key: Arc<str>,
+pub(crate) struct Permit {
+    pub(crate) kind: Arc<str>,
+    pub(crate) key: Arc<str>,
 }
 
 /// A poll for the changes of an entity.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) struct Follow {
+pub(crate) struct Follow {
     /// The last revision that the subscribers have seen, or `None` to get the state.
-    pub(super) after: Option<u64>,
+    pub(crate) after: Option<u64>,
     /// The session of their node, if the poll waits for a change.
-    pub(super) waiter: Option<u64>,
+    pub(crate) waiter: Option<u64>,
 }
 
 /// A request about the projection `name` in one shard.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct ProjectionRequest {
-    pub(super) name: String,
-    pub(super) control: Control,
+pub(crate) struct ProjectionRequest {
+    pub(crate) name: String,
+    pub(crate) control: Control,
 }
 
 /// What a caller wants from a projection in one shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Control {
+pub(crate) enum Control {
     /// Replies once the projection has handled all that the shard has committed so far.
     Wait,
     /// Replies once no handler runs.
@@ -141,26 +141,26 @@ impl RemoteMessage for Request {
 
 /// One attempt of a call. The short names keep it small on the wire.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Command {
+pub(crate) struct Command {
     #[serde(rename = "i")]
-    pub(super) id: CallId,
+    pub(crate) id: CallId,
     #[serde(rename = "f")]
-    pub(super) finished: Finished,
+    pub(crate) finished: Finished,
     /// Counts from 1.
     #[serde(rename = "a")]
-    pub(super) attempt: u32,
+    pub(crate) attempt: u32,
     /// The time until the caller gives up, in milliseconds.
     #[serde(rename = "t")]
-    pub(super) remaining: u64,
+    pub(crate) remaining: u64,
     #[serde(rename = "r")]
-    pub(super) identity: Identity,
+    pub(crate) identity: Identity,
     #[serde(rename = "p")]
-    pub(super) payload: Bytes,
+    pub(crate) payload: Bytes,
 }
 
 impl Command {
     /// Returns the caller's own request ID.
-    pub(super) fn request_id(&self) -> Option<&str> {
+    pub(crate) fn request_id(&self) -> Option<&str> {
         match &self.identity {
             Identity::Request(id) => Some(id),
             Identity::Call(_) | Identity::Step(..) => None,
@@ -171,15 +171,15 @@ impl Command {
 /// The calls of a session that need no stored reply.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "(u64, u64)", into = "(u64, u64)")]
-pub(super) struct Finished {
+pub(crate) struct Finished {
     /// Each call with a lower number was sent only once, or has timed out.
-    pub(super) below: u64,
+    pub(crate) below: u64,
     /// The calls with this deadline or an earlier one have timed out.
-    pub(super) deadline: u64,
+    pub(crate) deadline: u64,
 }
 
 impl Finished {
-    pub(super) fn extend(&mut self, other: Self) {
+    pub(crate) fn extend(&mut self, other: Self) {
         self.below = self.below.max(other.below);
         self.deadline = self.deadline.max(other.deadline);
     }
@@ -199,7 +199,7 @@ impl From<Finished> for (u64, u64) {
 
 /// How an entity tells that a command has been answered before.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) enum Identity {
+pub(crate) enum Identity {
     /// By the ID of the call. If a command changes nothing, only the owner that has answered it
     /// knows. So an attempt is valid only up to this epoch, which is the latest that the caller
     /// has heard of, and a delayed one cannot take effect under a later owner.
@@ -243,29 +243,29 @@ pub(crate) enum StepAction {
 
 /// The result of checking a record of an entity's inbox.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Cleanup {
+pub(crate) struct Cleanup {
     /// The entry of the queue that has caused the check.
-    pub(super) position: Position,
-    pub(super) key: Bytes,
+    pub(crate) position: Position,
+    pub(crate) key: Bytes,
     /// The record, if its sender has finished with it.
-    pub(super) obsolete: Option<Inbox>,
+    pub(crate) obsolete: Option<Inbox>,
 }
 
 /// Messages for one recipient. The short names keep it small on the wire.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Delivery {
+pub(crate) struct Delivery {
     /// The entity type of the senders.
     #[serde(rename = "s")]
-    pub(super) sender_type: Arc<str>,
+    pub(crate) sender_type: Arc<str>,
     #[serde(rename = "c")]
-    pub(super) channels: Vec<Messages>,
+    pub(crate) channels: Vec<Messages>,
     /// The timeout of each handler, in milliseconds.
     #[serde(rename = "t")]
-    pub(super) timeout: u64,
+    pub(crate) timeout: u64,
     /// The claim of the shard that has dispatched the timers, if there are any. Under a later one,
     /// they could overtake an earlier timer whose commit was lost.
     #[serde(rename = "o")]
-    pub(super) timer_owner: Option<Owner>,
+    pub(crate) timer_owner: Option<Owner>,
 }
 
 /// The next messages of one channel, in order.
@@ -284,7 +284,7 @@ pub(crate) struct Message {
     pub(crate) position: Position,
     /// When it was committed or due, in milliseconds since the Unix epoch.
     #[serde(rename = "s")]
-    pub(super) since: u64,
+    pub(crate) since: u64,
     #[serde(rename = "b")]
     pub(crate) body: Arc<Body>,
 }
@@ -302,7 +302,7 @@ pub(crate) struct Receipt {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) enum Updates {
+pub(crate) enum Updates {
     /// The state at a revision.
     State(u64, Bytes),
     Events(Vec<Bytes>),
@@ -312,21 +312,21 @@ pub(super) enum Updates {
 
 /// A request about the parked message at `position`.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) struct ParkedRequest {
-    pub(super) position: Position,
-    pub(super) resolution: Resolution,
+pub(crate) struct ParkedRequest {
+    pub(crate) position: Position,
+    pub(crate) resolution: Resolution,
 }
 
 /// What an operator does with a parked message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Resolution {
+pub(crate) enum Resolution {
     Retry,
     Discard,
 }
 
 /// What an operator does with an entity.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) enum Repair {
+pub(crate) enum Repair {
     Rebuild,
     Delete {
         /// The revision of the last deletion that the caller knows. After a later one, the request
@@ -356,7 +356,7 @@ pub(crate) enum Refusal {
 }
 
 /// Keeps the text of an error from filling the store or the connection.
-pub(super) fn shorten(mut text: String) -> String {
+pub(crate) fn shorten(mut text: String) -> String {
     const MAX_LEN: usize = 2_000;
     text.truncate(text.floor_char_boundary(MAX_LEN));
     text

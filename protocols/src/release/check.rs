@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -13,7 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use super::catalog::{Catalog, Names, checksum};
 use super::survey::{Release, Retired, Survey};
-use crate::durable::{CommandError, EntityRuntime, HostedType, RETRY_DELAYS};
+use crate::durable::{CommandError, EntityRuntime, RETRY_DELAYS, RegisteredType};
 use crate::host::{Retry, WarningLimiter};
 use crate::saga::is_shared_by_choreographies;
 
@@ -91,11 +90,11 @@ impl ReleaseCheck {
         self.shared.state.lock().tolerates_errors = runtime.partitions().count() > 1;
 
         let shared = Arc::downgrade(&self.shared);
-        runtime.before_hosting(Box::new(move |host| {
+        runtime.before_hosting(Box::new(move |registered| {
             let shared = shared.upgrade();
             Box::pin(async move {
                 if let Some(shared) = shared {
-                    shared.add_type(&host).await;
+                    shared.add_type(&registered).await;
                 }
             })
         }));
@@ -168,16 +167,16 @@ impl Shared {
     }
 
     /// Adds `host` to the release, and waits until the node knows whether it should take shards.
-    async fn add_type(&self, host: &Arc<HostedType>) {
+    async fn add_type(&self, registered: &Arc<RegisteredType>) {
         let revision = self.change_release(|release| {
             release
                 .types
-                .entry(host.name.to_string())
-                .or_insert_with(|| Arc::clone(host));
+                .entry(registered.name().to_owned())
+                .or_insert_with(|| Arc::clone(registered));
         });
 
         let is_decided = |state: &State| {
-            let lacks_nothing = |catalog| state.release.lacking(catalog, host).is_empty();
+            let lacks_nothing = |catalog| state.release.lacking(catalog, registered).is_empty();
             state.error.is_some()
                 || state.checked >= Some(revision)
                 || state.catalog.as_ref().is_some_and(lacks_nothing)
@@ -277,8 +276,8 @@ impl Checker<'_> {
         self.node.set_strands_work(strands_work);
 
         let mut state = self.shared.state.lock();
-        for host in state.release.types.values() {
-            host.strands_work.store(strands_work, Ordering::Relaxed);
+        for registered in state.release.types.values() {
+            registered.set_strands_work(strands_work);
         }
 
         if !strands_work && verdict.awaited.is_empty() {
@@ -317,8 +316,11 @@ impl Checker<'_> {
         let release = self.shared.state.lock().release.clone();
         if stored.types.is_empty() {
             // A store of another format has no catalog, and must stay as it is.
-            for host in release.types.values() {
-                host.check_format(0).await.map_err(CommandError::from)?;
+            for registered in release.types.values() {
+                registered
+                    .check_format(0)
+                    .await
+                    .map_err(CommandError::from)?;
             }
         }
 
@@ -360,9 +362,9 @@ impl Checker<'_> {
             return Names::new();
         }
 
-        let upgraded = release.types.iter().filter(|(name, host)| {
+        let upgraded = release.types.iter().filter(|(name, registered)| {
             let owners = sharding.owners(name);
-            let own = checksum(host.capabilities());
+            let own = checksum(registered.capabilities());
             let is_owner = |node: &str| owners.iter().flatten().any(|owner| owner.name() == node);
             let mut others = catalog.hosts_of(name).filter(|(_, sum)| *sum != own);
             !others.any(|(node, _)| running.contains(node) || is_owner(node))
@@ -378,13 +380,13 @@ fn register(catalog: &mut Catalog, node: &str, release: &Release) {
         record.types.retain(|name, _| release.lacks_type(name));
     }
 
-    for (name, host) in &release.types {
+    for (name, registered) in &release.types {
         let capabilities = catalog.types.entry(name.clone()).or_default();
-        capabilities.extend(host.capabilities().iter().cloned());
+        capabilities.extend(registered.capabilities().iter().cloned());
 
         if !is_shared_by_choreographies(name) {
             let types = &mut catalog.node_mut(node).types;
-            types.insert(name.clone(), checksum(host.capabilities()));
+            types.insert(name.clone(), checksum(registered.capabilities()));
         }
     }
 }

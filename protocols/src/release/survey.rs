@@ -9,7 +9,7 @@ use greenroom::codec::{RawValue, Stored};
 use super::catalog::{Capabilities, Catalog, Names};
 use crate::durable::sagas::TYPE_PREFIX;
 use crate::durable::{
-    Capability, CommandError, EntityRuntime, HostedType, StoredWork, is_variant_of,
+    Capability, CommandError, EntityRuntime, RegisteredType, StoredWork, is_variant_of,
 };
 use crate::saga::{STEP_TYPE_PREFIX, visit_choreographies, visit_sagas};
 
@@ -39,7 +39,7 @@ pub enum Retired {
 pub(super) struct Release {
     /// Rises with each change.
     pub(super) revision: u64,
-    pub(super) types: BTreeMap<String, Arc<HostedType>>,
+    pub(super) types: BTreeMap<String, Arc<RegisteredType>>,
     pub(super) retired: BTreeSet<Retired>,
 }
 
@@ -54,7 +54,7 @@ impl Release {
     }
 
     /// Returns what other releases have for the type of `host`, unless it is retired.
-    pub(super) fn lacking(&self, catalog: &Catalog, host: &HostedType) -> Capabilities {
+    pub(super) fn lacking(&self, catalog: &Catalog, registered: &RegisteredType) -> Capabilities {
         let is_retired = |capability: &Capability| {
             self.retired
                 .iter()
@@ -62,14 +62,18 @@ impl Release {
                     (
                         Retired::Handler { entity_type, name },
                         Capability::Handler(method) | Capability::Task(method),
-                    ) => *entity_type == *host.name && name == method,
+                    ) => entity_type == registered.name() && name == method,
                     _ => false,
                 })
         };
 
-        let mut lacking = catalog.types.get(&*host.name).cloned().unwrap_or_default();
+        let mut lacking = catalog
+            .types
+            .get(registered.name())
+            .cloned()
+            .unwrap_or_default();
         lacking.retain(|capability| {
-            !host.capabilities().contains(capability) && !is_retired(capability)
+            !registered.capabilities().contains(capability) && !is_retired(capability)
         });
         lacking
     }
@@ -193,8 +197,8 @@ impl Survey {
 
         let missing = expected.into_iter().filter(|name| release.lacks_type(name));
         let mut gaps: Vec<_> = missing.map(|name| gap(name, None)).collect();
-        for (name, host) in &release.types {
-            for capability in release.lacking(catalog, host) {
+        for (name, registered) in &release.types {
+            for capability in release.lacking(catalog, registered) {
                 gaps.push(gap(name.clone(), Some(capability)));
             }
         }

@@ -2,36 +2,31 @@
 
 use std::fmt;
 use std::marker::PhantomData;
-use std::mem::take;
-use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use greenroom::SpawnError;
 use greenroom::codec::{self, CodecError, Stored};
-use greenroom_resilience::deadline::Deadline;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use smol_str::SmolStr;
-use tokio::time::{Instant, sleep};
 
+use crate::durable::config::DurableConfig;
 use crate::durable::entity::context::EntityContext;
 use crate::durable::entity::definition::{CommandTarget, DurableEntity};
-use crate::durable::entity::instance::{MigrateReply, migrate_reply};
+use crate::durable::entity::instance::{erase, migrate_reply};
 use crate::durable::entity::keys::{check_len, key_text};
 use crate::durable::error::CommandError;
-use crate::durable::runtime::{EntityRuntime, Unanswered};
+use crate::durable::runtime::EntityRuntime;
+use crate::durable::runtime::registered::MigrateReply;
+use crate::durable::runtime::resend::{Attempt, Target};
 use crate::durable::schedule::millis;
 use crate::durable::store::records::{StepOutcome, decode};
-use crate::durable::wire::{
-    Command, DEFAULT_TIMEOUT, Identity, Refusal, Request, Response, StepAction, StepId,
-};
-use crate::host::Retry;
-
-const RESEND_DELAYS: RangeInclusive<Duration> =
-    Duration::from_millis(2)..=Duration::from_millis(200);
+use crate::durable::wire::{Command, DEFAULT_TIMEOUT, Identity, Request, StepAction, StepId};
+use crate::statistics::{Sample, Statistics};
 
 /// With the key of an entity, it fits into a key of the store.
 const MAX_REQUEST_ID_LEN: usize = 256;
@@ -46,14 +41,6 @@ pub struct DurableEntities<E> {
 pub struct EntityRef<E> {
     pub(crate) target: Target,
     entity: PhantomData<fn(E)>,
-}
-
-/// An entity of any type.
-#[derive(Clone)]
-pub(crate) struct Target {
-    /// `None` in a unit test.
-    pub(crate) runtime: Option<EntityRuntime>,
-    pub(crate) key: Result<SmolStr, CodecError>,
 }
 
 /// The future of a command to a durable entity, which resolves to the handler's reply once its
@@ -86,6 +73,41 @@ struct Unsent {
     migrate_reply: MigrateReply,
     request_id: Option<String>,
     timeout: Duration,
+}
+
+impl EntityRuntime {
+    /// Hosts entities of type `E` on this node. `factory` creates the part that is not stored.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`SpawnError`] if the type's name is taken, a limit in `config` is zero, or the
+    /// system is shutting down.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the type is not hosted.
+    pub async fn start<E: DurableEntity>(
+        &self,
+        config: DurableConfig,
+        factory: impl Fn(&E::Key) -> E + Send + Sync + 'static,
+    ) -> Result<DurableEntities<E>, SpawnError> {
+        self.start_entities(E::NAME, config, erase(factory)).await?;
+        Ok(self.entities())
+    }
+
+    /// Returns a handle to the entities of type `E`, whether or not this node hosts them.
+    #[must_use]
+    pub fn entities<E: DurableEntity>(&self) -> DurableEntities<E> {
+        DurableEntities::new(self)
+    }
+}
+
+impl<E: DurableEntity> Statistics for DurableEntities<E> {
+    const KIND: &'static str = "entities";
+
+    async fn samples(&self) -> Option<Vec<Sample>> {
+        Some(self.runtime.registered(E::NAME)?.samples())
+    }
 }
 
 impl<E: DurableEntity> DurableEntities<E> {
@@ -159,6 +181,8 @@ impl<E: DurableEntity> CommandTarget<E> for &EntityRef<E> {
 impl<R> Call<R> {
     /// Sets how long the command is resent and its reply awaited. The [`Deadline`] of the current
     /// task also applies. Default: 5 s.
+    ///
+    /// [`Deadline`]: greenroom_resilience::deadline::Deadline
     pub fn timeout(mut self, timeout: Duration) -> Self {
         if let Some(unsent) = &mut self.unsent {
             unsent.timeout = timeout;
@@ -245,7 +269,7 @@ impl Unsent {
         let payload = self.payload.map_err(CommandError::Invalid)?;
         let mut call = None;
         let command = |runtime: &EntityRuntime, attempt: Attempt, reply| {
-            let call = call.get_or_insert_with(|| runtime.shared.session.open(attempt.remaining));
+            let call = call.get_or_insert_with(|| runtime.session().open(attempt.remaining));
             call.attempts += u32::from(!attempt.replaces_outdated);
             let command = Command {
                 id: call.id,
@@ -260,87 +284,6 @@ impl Unsent {
         let response = self.target.call(self.entity_type, self.timeout, command);
         let response = response.await?;
         Ok((payload, response))
-    }
-}
-
-/// What is known when a request is sent.
-#[derive(Clone, Copy)]
-pub(crate) struct Attempt {
-    /// The time until the caller gives up.
-    remaining: Duration,
-    /// The latest epoch of the entity's shard that the caller has heard of, or 0.
-    epoch: u64,
-    /// Whether the previous attempt was refused as outdated, and so can never take effect.
-    replaces_outdated: bool,
-}
-
-impl Target {
-    /// Sends requests until one is answered or the time is up.
-    pub(crate) async fn call<T: Send + 'static>(
-        &self,
-        entity_type: &str,
-        timeout: Duration,
-        mut request: impl FnMut(&EntityRuntime, Attempt, Response<T>) -> Request,
-    ) -> Result<T, CommandError> {
-        let key = self
-            .key
-            .as_ref()
-            .map_err(|it| CommandError::Invalid(it.clone()))?;
-        let no_runtime =
-            || CommandError::Unavailable("a unit test has no other entities".to_owned());
-        let runtime = self.runtime.as_ref().ok_or_else(no_runtime)?;
-        let timeout = Deadline::current().map_or(timeout, |it| it.remaining().min(timeout));
-        let started_at = Instant::now();
-        let mut retry = Retry::new(RESEND_DELAYS, runtime.system());
-        let mut remaining = timeout;
-        let mut was_unknown = false;
-        let mut cause = None;
-        let mut epoch = 0;
-        let mut replaces_outdated = false;
-        while !remaining.is_zero() {
-            let attempt = runtime.ask(entity_type, key, remaining, |it| {
-                epoch = epoch.max(runtime.sharding().last_epoch(entity_type, key).unwrap_or(0));
-                let attempt = Attempt {
-                    remaining,
-                    epoch,
-                    replaces_outdated: take(&mut replaces_outdated),
-                };
-                request(runtime, attempt, it)
-            });
-            let Unanswered {
-                refusal,
-                is_unknown,
-            } = match attempt.await {
-                Ok(reply) => return Ok(reply),
-                Err(unanswered) => unanswered,
-            };
-            was_unknown |= is_unknown;
-            remaining = timeout.saturating_sub(started_at.elapsed());
-            match refusal {
-                Refusal::Outdated(current) => {
-                    epoch = current;
-                    replaces_outdated = true;
-                    continue;
-                }
-                Refusal::Unavailable(_) => {}
-                // The caller must not be told that the command had no effect.
-                Refusal::Overloaded(_) if was_unknown => {}
-                Refusal::Failed(text) if is_unknown => return Err(CommandError::Unknown(text)),
-                refusal => return Err(refusal.into()),
-            }
-            // An attempt that merely ran out of time says less than the one before it.
-            if cause.is_none() || !remaining.is_zero() {
-                cause = Some(refusal.text().to_owned());
-            }
-            sleep(retry.next_delay().min(remaining)).await;
-            remaining = timeout.saturating_sub(started_at.elapsed());
-        }
-        let cause =
-            cause.unwrap_or_else(|| "the timeout is zero or the deadline has passed".to_owned());
-        Err(match was_unknown {
-            true => CommandError::Unknown(cause),
-            false => CommandError::Unavailable(cause),
-        })
     }
 }
 

@@ -210,7 +210,10 @@ impl EntityRuntime {
     /// Returns the revision at which the entity `key` was last deleted, or 0.
     pub(super) async fn last_deletion(&self, name: &str, key: &str) -> Result<u64, CommandError> {
         let shard = self.sharding().shard_of(key);
-        let marks = self.read_one(name, shard, EntityKeys(key).marks()).await?;
+        let marks = self
+            .node()
+            .read_one(name, shard, EntityKeys(key).marks())
+            .await?;
         let marks = marks.as_deref().map(decode::<Marks>).transpose();
         Ok(marks
             .map_err(CommandError::Response)?
@@ -270,7 +273,7 @@ impl EntityRuntime {
                     keys.events(after.saturating_add(1)..u64::MAX),
                     limit - records.len(),
                 );
-                let mut pages = self.read(name, &[marks, events]).await?.into_iter();
+                let mut pages = self.node().read(name, &[marks, events]).await?.into_iter();
                 let [marks, events] = [(); 2].map(|()| pages.next().unwrap_or_default());
                 let marks = marks
                     .records
@@ -320,7 +323,7 @@ impl EntityRuntime {
                 let shards =
                     (shard..shard_count).take_while(|it| partition(*it) == partition(shard));
                 let scans: Vec<_> = shards.take(width).map(scan).collect();
-                for page in self.read(name, &scans).await? {
+                for page in self.node().read(name, &scans).await? {
                     if let Some((last, _)) = page.records.last() {
                         keys.start = successor(last);
                     }

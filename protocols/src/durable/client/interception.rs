@@ -1,32 +1,10 @@
-//! [`InterceptedAttempt`]: lets a simulation deliver an attempt after its retry.
-//!
-//! # Design
-//!
-//! The simulated network consists of streams, in which no request overtakes another. In production,
-//! an attempt can wait in the buffer of an old connection while its retry takes a new one.
+//! How a simulation holds back the attempts of a node, and sends them later.
 
-use std::any::Any;
 use std::time::Duration;
 
+use crate::durable::router::interception::{Content, InterceptedAttempt};
 use crate::durable::runtime::EntityRuntime;
-use crate::durable::wire::{Command, Delivery, Request};
-
-/// Returns whether it keeps the attempt, which is then not sent.
-pub(crate) type Interceptor = dyn Fn(InterceptedAttempt) -> bool + Send + Sync;
-
-/// One attempt of a call or a delivery. It does not refer to its node, so it outlasts a crash.
-#[derive(Debug)]
-pub struct InterceptedAttempt {
-    entity_type: String,
-    key: String,
-    content: Content,
-}
-
-#[derive(Debug)]
-enum Content {
-    Command(Box<Command>),
-    Delivery(Box<Delivery>),
-}
+use crate::durable::wire::Request;
 
 impl InterceptedAttempt {
     /// Returns the type and the key of the recipient.
@@ -47,11 +25,21 @@ impl InterceptedAttempt {
         match self.content {
             Content::Command(command) => {
                 let request = |reply| Request::Command(command, reply);
-                drop(runtime.ask_with(None, name, key, timeout, request).await);
+                drop(
+                    runtime
+                        .router()
+                        .ask_with(None, name, key, timeout, request)
+                        .await,
+                );
             }
             Content::Delivery(delivery) => {
                 let request = |reply| Request::Deliver(delivery, reply);
-                drop(runtime.ask_with(None, name, key, timeout, request).await);
+                drop(
+                    runtime
+                        .router()
+                        .ask_with(None, name, key, timeout, request)
+                        .await,
+                );
             }
         }
     }
@@ -65,23 +53,8 @@ impl EntityRuntime {
         &self,
         interceptor: impl Fn(InterceptedAttempt) -> bool + Send + Sync + 'static,
     ) {
-        self.shared
+        self.router()
             .interceptor
             .get_or_init(|| Box::new(interceptor));
     }
-}
-
-/// Returns whether `interceptor` keeps a copy of `request`, if that is one to an entity.
-#[cold]
-pub(crate) fn offer(interceptor: &Interceptor, name: &str, key: &str, request: &dyn Any) -> bool {
-    let content = match request.downcast_ref::<Request>() {
-        Some(Request::Command(command, _)) => Content::Command(command.clone()),
-        Some(Request::Deliver(delivery, _)) => Content::Delivery(delivery.clone()),
-        _ => return false,
-    };
-    interceptor(InterceptedAttempt {
-        entity_type: name.to_owned(),
-        key: key.to_owned(),
-        content,
-    })
 }

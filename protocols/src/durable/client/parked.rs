@@ -6,11 +6,11 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
-use super::calls::Target;
 use crate::durable::error::CommandError;
+use crate::durable::handle::MAX_SCANS;
 use crate::durable::runtime::EntityRuntime;
+use crate::durable::runtime::resend::Target;
 use crate::durable::sagas::TYPE_PREFIX;
-use crate::durable::shard::reads::MAX_SCANS;
 use crate::durable::store::Scan;
 use crate::durable::store::records::{Position, ShardKey, StoredParked, decode, successor};
 use crate::durable::wire::{DEFAULT_TIMEOUT, ParkedRequest, Refusal, Request, Resolution};
@@ -100,7 +100,7 @@ impl EntityRuntime {
                     let mut scans: Vec<_> =
                         (shard..shard_count).take(MAX_SCANS).map(scan).collect();
                     scans[0].keys = keys.clone();
-                    for page in self.read(&entity_type, &scans).await? {
+                    for page in self.node().read(&entity_type, &scans).await? {
                         for (key, value) in &page.records {
                             parked.push(describe(&entity_type, key, value)?);
                             keys.start = successor(key);

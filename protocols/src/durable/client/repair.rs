@@ -6,10 +6,10 @@ use futures::future::BoxFuture;
 use greenroom::codec::CodecError;
 use serde::{Deserialize, Serialize};
 
-use super::calls::Target;
 use super::tasks::{TaskInfo, scan};
 use crate::durable::error::CommandError;
 use crate::durable::runtime::EntityRuntime;
+use crate::durable::runtime::resend::Target;
 use crate::durable::sagas::TYPE_PREFIX;
 use crate::durable::schedule::Repeat;
 use crate::durable::store::records::{
@@ -246,6 +246,7 @@ impl<'a> StoredEntity<'a> {
         let listing = scan(shard, keys.listing()..successor(&keys.listing()), 1);
         let work = scan(shard, keys.state().start..keys.marks(), 1);
         let records = runtime
+            .node()
             .read_all(entity_type, vec![listing, work], 1)
             .await?;
         // Sagas take other requests.
@@ -264,6 +265,7 @@ impl<'a> StoredEntity<'a> {
 
     async fn get(self, key: Vec<u8>) -> Result<Option<Vec<u8>>, CommandError> {
         self.runtime
+            .node()
             .read_one(self.entity_type, self.shard, key)
             .await
     }
@@ -289,6 +291,7 @@ impl<'a> StoredEntity<'a> {
         let names = scan(self.shard, self.keys.state().start..tasks.start, limit);
         let names = self
             .runtime
+            .node()
             .read_all(self.entity_type, vec![names], limit)
             .await?;
         let entries = names.iter().flatten().take(limit).filter_map(|(key, _)| {
@@ -297,6 +300,7 @@ impl<'a> StoredEntity<'a> {
         });
         let entries = self
             .runtime
+            .node()
             .read_all(self.entity_type, entries.collect(), 1);
         let mut timers = Vec::new();
         for (_, entry) in entries.await?.into_iter().flatten() {

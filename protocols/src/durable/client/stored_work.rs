@@ -6,9 +6,9 @@ use std::ops::{ControlFlow, Range};
 use futures::future::BoxFuture;
 
 use crate::durable::error::CommandError;
+use crate::durable::handle::MAX_SCANS;
 use crate::durable::runtime::EntityRuntime;
 use crate::durable::sagas::TYPE_PREFIX;
-use crate::durable::shard::reads::MAX_SCANS;
 use crate::durable::store::Scan;
 use crate::durable::store::records::{
     Address, Destination, EntityKeys, Position, Queued, ShardKey, StoredSnapshot, decode,
@@ -87,7 +87,7 @@ impl EntityRuntime {
         Box::pin(async move {
             while !scans.is_empty() {
                 let next: Vec<_> = scans.drain(..scans.len().min(MAX_SCANS)).collect();
-                let pages = self.read(name, &next).await?;
+                let pages = self.node().read(name, &next).await?;
                 let mut referred = VecDeque::new();
                 for (mut scan, page) in next.into_iter().zip(pages) {
                     for (key, value) in page.records {

@@ -14,10 +14,11 @@ use greenroom::codec;
 use greenroom_resilience::deadline::Deadline;
 use tokio::time::timeout;
 
-use super::calls::{EntityRef, Target};
+use super::calls::EntityRef;
 use crate::durable::entity::definition::DurableEntity;
 use crate::durable::entity::instance::unmigrated;
 use crate::durable::error::CommandError;
+use crate::durable::runtime::resend::Target;
 use crate::durable::wire::Updates;
 
 /// The durable changes of one entity, across passivation, moves and crashes. Created by

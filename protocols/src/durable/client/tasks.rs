@@ -138,7 +138,7 @@ impl EntityRuntime {
         limit: usize,
     ) -> BoxFuture<'a, Result<Vec<TaskInfo>, CommandError>> {
         Box::pin(async move {
-            let records = self.read_all(entity_type, scans, limit).await?;
+            let records = self.node().read_all(entity_type, scans, limit).await?;
             let records = records.iter().flatten().take(limit);
             records
                 .map(|(_, value)| Ok(TaskInfo::decode(entity_type, value)?))
@@ -158,7 +158,7 @@ impl EntityRuntime {
         let scans = (0..self.sharding().shard_count())
             .map(|it| scan(it, keys.clone(), 1))
             .collect();
-        let shards = (0..).zip(self.read_all(entity_type, scans, 1).await?);
+        let shards = (0..).zip(self.node().read_all(entity_type, scans, 1).await?);
         Ok(shards
             .filter_map(|(shard, records)| Some((shard, records.into_iter().next()?.0)))
             .collect())
@@ -178,7 +178,7 @@ impl EntityRuntime {
                 };
                 let key = ShardKey::Queue(position).encode();
                 let scans = vec![scan(shard, key.clone()..successor(&key), 1)];
-                for (_, value) in self.read_all(&entity_type, scans, 1).await?.concat() {
+                for (_, value) in self.node().read_all(&entity_type, scans, 1).await?.concat() {
                     if let Queued::Message {
                         sender,
                         since,

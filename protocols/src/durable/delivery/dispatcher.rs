@@ -21,6 +21,7 @@ use greenroom_machine::SeededRng;
 use greenroom_resilience::{Backoff, Jitter};
 
 use crate::durable::config::DurableConfig;
+use crate::durable::invariant::{Violation, ensure};
 use crate::durable::partitions::Partitions;
 use crate::durable::shard::queue::{Pending, Route};
 use crate::durable::store::records::{Address, Destination, Position};
@@ -134,7 +135,7 @@ pub(crate) struct DeliveryBatch {
 
 impl DeliveryBatch {
     /// Returns the shard of the timers in this batch, which is that of its recipient.
-    pub(super) fn timer_shard(&self) -> Option<u32> {
+    pub(crate) fn timer_shard(&self) -> Option<u32> {
         let mut routes = self.channels.iter().map(|(turn, _)| &turn.route);
         routes.find(|it| it.timer.is_some()).map(|it| it.shard)
     }
@@ -142,7 +143,7 @@ impl DeliveryBatch {
 
 /// What the completion of a batch means for the store.
 #[derive(Debug)]
-pub(crate) enum Effect {
+pub(crate) enum Settlement {
     Delivered(Arc<Route>, Position),
     /// The saga that the message starts exists already, which its sender wants to learn.
     Duplicate(Arc<Route>, Pending),
@@ -179,6 +180,8 @@ pub(crate) struct MessageDispatcher {
     counter: u64,
     cached_size: usize,
     jitter: SeededRng,
+    /// Whether a channel has got a turn of which the sender does not know yet.
+    needs_sender: bool,
 }
 
 impl MessageDispatcher {
@@ -195,6 +198,7 @@ impl MessageDispatcher {
             counter: 0,
             cached_size: 0,
             jitter: SeededRng::new(seed),
+            needs_sender: false,
         }
     }
 
@@ -243,6 +247,7 @@ impl MessageDispatcher {
         };
         self.channels.insert(Arc::clone(&route), channel);
         if !is_parked {
+            self.needs_sender = true;
             self.make_ready(Ready::Channel(Turn {
                 route,
                 path,
@@ -252,11 +257,12 @@ impl MessageDispatcher {
     }
 
     /// Gives a channel that was just inserted the `failures` of an earlier owner, and delays it.
-    pub(super) fn restore_failures(&mut self, route: Route, failures: u32, until: Duration) {
+    pub(crate) fn restore_failures(&mut self, route: Route, failures: u32, until: Duration) {
         let ticket = self.next_number();
         if let Some(channel) = self.channels.get_mut(&route).filter(|it| it.failures == 0) {
             (channel.failures, channel.ticket) = (failures, ticket);
             let (route, path) = (Arc::new(route), channel.path);
+            self.needs_sender = true;
             self.delay(
                 until,
                 Ready::Channel(Turn {
@@ -330,6 +336,7 @@ impl MessageDispatcher {
             let route = Arc::new(route);
             let path = channel.path;
             let ticket = channel.ticket;
+            self.needs_sender = true;
             self.make_ready(Ready::Channel(Turn {
                 route,
                 path,
@@ -406,6 +413,11 @@ impl MessageDispatcher {
     pub(crate) fn heads(&self) -> impl Iterator<Item = (&Route, &Pending, bool)> {
         let channels = self.channels.iter();
         channels.filter_map(|(route, it)| Some((&**route, it.queue.front()?, it.is_parked)))
+    }
+
+    /// Returns whether the sender must be woken, once for each time that work has arrived.
+    pub(crate) fn take_needs_sender(&mut self) -> bool {
+        std::mem::take(&mut self.needs_sender)
     }
 
     /// Returns when a delay ends.
@@ -485,12 +497,12 @@ impl MessageDispatcher {
         now: Duration,
         batch: DeliveryBatch,
         receipts: Option<Vec<Receipt>>,
-    ) -> Vec<Effect> {
-        let mut effects = Vec::new();
+    ) -> Vec<Settlement> {
+        let mut settlements = Vec::new();
         let mut channels = batch.channels.into_iter();
         let is_unavailable = receipts.is_none();
         for (receipt, (turn, sent)) in receipts.into_iter().flatten().zip(&mut channels) {
-            self.settle(now, turn, sent, receipt, &mut effects);
+            self.settle(now, turn, sent, receipt, &mut settlements);
         }
         self.backlogs[batch.link.path.to].is_unavailable = is_unavailable;
         self.lane(&batch.link.to, batch.link.path).in_flight -= 1;
@@ -513,7 +525,7 @@ impl MessageDispatcher {
             link.outages = 0;
             self.make_ready(Ready::Link(batch.link));
         }
-        effects
+        settlements
     }
 
     /// Returns for how many attempts in a row the recipient of a link has been unavailable.
@@ -527,14 +539,15 @@ impl MessageDispatcher {
         turn: Turn,
         sent: Vec<Pending>,
         Receipt { handled, refusal }: Receipt,
-        effects: &mut Vec<Effect>,
+        settlements: &mut Vec<Settlement>,
     ) {
         if (self.channels.get(&turn.route)).is_none_or(|it| it.ticket != turn.ticket) {
             return;
         }
         for _ in 0..handled.min(sent.len()) {
             let position = self.remove_first(&turn.route);
-            effects.extend(position.map(|it| Effect::Delivered(Arc::clone(&turn.route), it)));
+            settlements
+                .extend(position.map(|it| Settlement::Delivered(Arc::clone(&turn.route), it)));
         }
         let Some(channel) = self.channels.get_mut(&turn.route) else {
             return;
@@ -560,7 +573,7 @@ impl MessageDispatcher {
                     Duration::ZERO,
                     random,
                 );
-                effects.push(Effect::Failed {
+                settlements.push(Settlement::Failed {
                     route: Arc::clone(&turn.route),
                     message,
                     attempts: channel.failures,
@@ -580,7 +593,7 @@ impl MessageDispatcher {
             }
             (Some(Refusal::Conflict), Some(message)) => {
                 self.remove_first(&turn.route);
-                effects.push(Effect::Duplicate(Arc::clone(&turn.route), message));
+                settlements.push(Settlement::Duplicate(Arc::clone(&turn.route), message));
                 return self.make_ready(Ready::Channel(turn));
             }
             (Some(_), _) => {
@@ -623,6 +636,80 @@ impl MessageDispatcher {
     const fn next_number(&mut self) -> u64 {
         self.counter += 1;
         self.counter
+    }
+}
+
+impl MessageDispatcher {
+    pub(crate) fn check_invariants(&self) -> Result<(), Violation> {
+        let mut cached = 0;
+        for (route, channel) in &self.channels {
+            let len = channel.queue.len();
+            ensure(
+                len == 1 || (len > 1 && route.timer.is_none()),
+                "a channel has one timer, or at least one message",
+            )?;
+
+            let ids = channel.queue.iter().map(|message| message.position.id);
+            ensure(
+                ids.is_sorted_by(|earlier, later| earlier < later),
+                "the IDs in a channel rise",
+            )?;
+            cached += channel.queue.iter().map(cached_size).sum::<usize>();
+        }
+        ensure(
+            cached == self.cached_size,
+            "the size of the cache is that of its bodies",
+        )?;
+
+        (0..self.backlogs.len()).try_for_each(|partition| self.check_backlog(partition))
+    }
+
+    /// Compares the counters for the recipients in `partition` with the channels and the lanes.
+    fn check_backlog(&self, partition: usize) -> Result<(), Violation> {
+        let mut expected = Backlog::default();
+        let mut channels = 0;
+        for (route, channel) in &self.channels {
+            if channel.path.to != partition {
+                continue;
+            }
+
+            let len = channel.queue.len();
+            let parked = if channel.is_parked { len } else { 0 };
+            if route.timer.is_some() {
+                expected.timers += len;
+                expected.parked_timers += parked;
+            } else {
+                expected.messages += len;
+                expected.parked_messages += parked;
+            }
+            channels += 1;
+        }
+
+        let backlog = &self.backlogs[partition];
+        ensure(
+            backlog.messages == expected.messages
+                && backlog.timers == expected.timers
+                && backlog.parked_messages == expected.parked_messages
+                && backlog.parked_timers == expected.parked_timers,
+            "a backlog counts what its channels have",
+        )?;
+
+        let shares = backlog.senders.values();
+        ensure(
+            shares.clone().map(|share| share.messages).sum::<usize>() == backlog.messages
+                && shares.map(|share| share.channels).sum::<usize>() == channels,
+            "the shares of the senders add up to their backlog",
+        )?;
+
+        let ready = self.lanes.values().flat_map(|lane| lane.ready.values());
+        let ready_timers = ready.filter(|ready| match ready {
+            Ready::Channel(turn) => turn.path.to == partition && turn.route.timer.is_some(),
+            Ready::Link(_) => false,
+        });
+        ensure(
+            ready_timers.count() == backlog.ready_timers,
+            "a backlog counts the timers in its lanes",
+        )
     }
 }
 

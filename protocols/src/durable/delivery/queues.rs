@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::durable::invariant::{Violation, ensure};
 use crate::durable::partitions::Partitions;
 use crate::durable::schedule::MAX_MILLIS;
 use crate::durable::shard::state::Ownership;
@@ -16,9 +17,9 @@ const MAX_SPANS: usize = 8;
 
 /// A part of a queue that can have timers which have not been passed to the dispatcher.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct UnreadSpan {
-    pub(super) first: Position,
-    pub(super) last_due: u64,
+pub(crate) struct UnreadSpan {
+    pub(crate) first: Position,
+    pub(crate) last_due: u64,
 }
 
 /// The queues of the open shards. Times are in milliseconds since the Unix epoch.
@@ -64,16 +65,18 @@ struct TimerReader {
     wake_at: Option<u64>,
     /// Whether timers are due, but the dispatcher wants none.
     needs_room: bool,
+    /// Whether a timer has been added that is due before `wake_at`.
+    has_earlier_timer: bool,
 }
 
 /// The timers to read next.
-pub(super) struct DueTimers {
+pub(crate) struct DueTimers {
     /// The shards to read, and where.
-    pub(super) shards: Vec<(Ownership, UnreadSpan)>,
+    pub(crate) shards: Vec<(Ownership, UnreadSpan)>,
     /// How many entries to read from each.
-    pub(super) limit: usize,
+    pub(crate) limit: usize,
     /// The next due time of the shards that have nothing due.
-    pub(super) wake_at: Option<u64>,
+    pub(crate) wake_at: Option<u64>,
 }
 
 impl ShardQueues {
@@ -102,6 +105,8 @@ impl ShardQueues {
             unread: Vec::from_iter(next_due.map(|first| UnreadSpan { first, last_due })),
         };
         self.shards.insert(ownership.shard, queue);
+
+        self.readers[partition].has_earlier_timer |= next_due.is_some();
     }
 
     pub(crate) fn remove_shard(&mut self, shard: u32) {
@@ -135,11 +140,11 @@ impl ShardQueues {
             })
     }
 
-    pub(super) fn retry(&self, shard: u32, position: Position) -> Option<StoredRetry> {
+    pub(crate) fn retry(&self, shard: u32, position: Position) -> Option<StoredRetry> {
         self.shards.get(&shard)?.retries.get(&position).copied()
     }
 
-    pub(super) fn is_parked(&self, shard: u32, position: Position) -> bool {
+    pub(crate) fn is_parked(&self, shard: u32, position: Position) -> bool {
         let queue = self.shards.get(&shard);
         queue.is_some_and(|it| it.parked.contains(&position))
     }
@@ -153,21 +158,22 @@ impl ShardQueues {
         Some(self.shards.get(&shard)?.unread.first()?.first.due)
     }
 
-    /// Notes a durable timer, and returns whether the reader of its partition must wake up.
-    pub(crate) fn add_timer(&mut self, shard: u32, position: Position) -> bool {
+    /// Notes a durable timer.
+    pub(crate) fn add_timer(&mut self, shard: u32, position: Position) {
         let Some(queue) = self.shards.get_mut(&shard) else {
-            return false;
+            return;
         };
         queue.mark_unread(UnreadSpan {
             first: position,
             last_due: position.due,
         });
-        let wake_at = self.readers[queue.partition].wake_at;
-        wake_at.is_none_or(|it| position.due < it)
+
+        let reader = &mut self.readers[queue.partition];
+        reader.has_earlier_timer |= reader.wake_at.is_none_or(|at| position.due < at);
     }
 
     /// Notes that the timers of `shard` in `span` have not been read.
-    pub(super) fn mark_unread(&mut self, shard: u32, span: UnreadSpan) {
+    pub(crate) fn mark_unread(&mut self, shard: u32, span: UnreadSpan) {
         if let Some(queue) = self.shards.get_mut(&shard) {
             queue.mark_unread(span);
         }
@@ -175,7 +181,7 @@ impl ShardQueues {
 
     /// Selects about `wanted` due timers of `partition`. The caller must
     /// [mark](Self::mark_unread) in each of the shards what it has not read.
-    pub(super) fn take_due(&mut self, partition: usize, now: u64, wanted: usize) -> DueTimers {
+    pub(crate) fn take_due(&mut self, partition: usize, now: u64, wanted: usize) -> DueTimers {
         let queues = self.shards.values_mut();
         let queues = queues.filter(|it| it.partition == partition);
         let queues = queues.filter_map(|queue| Some((queue.unread.first()?.first, queue)));
@@ -184,6 +190,7 @@ impl ShardQueues {
         self.readers[partition] = TimerReader {
             wake_at,
             needs_room: wanted == 0 && !due.is_empty(),
+            has_earlier_timer: false,
         };
         due.sort_by_key(|(next, _)| *next);
         due.truncate(wanted.div_ceil(MIN_PAGE_LEN));
@@ -200,8 +207,39 @@ impl ShardQueues {
         }
     }
 
-    /// Returns whether the reader of `partition` must wake up, now that `wanted` timers have room.
-    pub(super) fn offer_room(&mut self, partition: usize, wanted: usize) -> bool {
-        wanted > 0 && std::mem::take(&mut self.readers[partition].needs_room)
+    /// Returns whether the reader of `partition` must be woken, once for each time that work has
+    /// arrived. `wanted` returns how many timers have room.
+    pub(crate) fn take_needs_reader(
+        &mut self,
+        partition: usize,
+        wanted: impl FnOnce() -> usize,
+    ) -> bool {
+        let reader = &mut self.readers[partition];
+        let has_room = reader.needs_room && wanted() > 0;
+        if has_room {
+            reader.needs_room = false;
+        }
+
+        std::mem::take(&mut reader.has_earlier_timer) || has_room
+    }
+
+    /// Returns the ownership of each shard, in the order of their numbers.
+    pub(crate) fn ownerships(&self) -> impl Iterator<Item = Ownership> {
+        self.shards.values().map(|queue| queue.ownership)
+    }
+
+    pub(crate) fn check_invariants(&self) -> Result<(), Violation> {
+        for ShardQueue { unread, .. } in self.shards.values() {
+            ensure(
+                unread.len() <= MAX_SPANS,
+                "a queue has a limited number of unread spans",
+            )?;
+            ensure(
+                unread.is_sorted_by(|earlier, later| earlier.last_due < later.first.due),
+                "the unread spans of a queue are in order, and apart",
+            )?;
+        }
+
+        Ok(())
     }
 }

@@ -7,7 +7,7 @@ use greenroom_machine::SeededRng;
 use greenroom_resilience::{Backoff, Jitter};
 use greenroom_sim::{Coverage, for_seeds};
 
-use super::dispatcher::{Continuation, DeliveryBatch, Effect, MessageDispatcher};
+use super::dispatcher::{Continuation, DeliveryBatch, MessageDispatcher, Settlement};
 use crate::durable::config::DurableConfig;
 use crate::durable::partitions::Partitions;
 use crate::durable::shard::queue::{Pending, Route};
@@ -83,7 +83,7 @@ struct Flight {
     path: [usize; 2],
 }
 
-/// The part of an [`Effect`] that the model predicts.
+/// The part of a [`Settlement`] that the model predicts.
 #[derive(Debug, PartialEq, Eq)]
 enum Outcome {
     Delivered(Position),
@@ -94,12 +94,12 @@ enum Outcome {
     },
 }
 
-impl From<Effect> for Outcome {
-    fn from(effect: Effect) -> Self {
-        match effect {
-            Effect::Delivered(_, position) => Self::Delivered(position),
-            Effect::Duplicate(..) => unreachable!("no receipt has a conflict"),
-            Effect::Failed {
+impl From<Settlement> for Outcome {
+    fn from(settlement: Settlement) -> Self {
+        match settlement {
+            Settlement::Delivered(_, position) => Self::Delivered(position),
+            Settlement::Duplicate(..) => unreachable!("no receipt has a conflict"),
+            Settlement::Failed {
                 message,
                 attempts,
                 is_parked,
@@ -339,8 +339,8 @@ impl Run {
             }
         }
         self.channels.retain(|it| !it.queue.is_empty());
-        let effects = self.dispatcher.complete(self.now, flight.batch, receipts);
-        let outcomes: Vec<_> = effects.into_iter().map(Outcome::from).collect();
+        let settlements = self.dispatcher.complete(self.now, flight.batch, receipts);
+        let outcomes: Vec<_> = settlements.into_iter().map(Outcome::from).collect();
         assert_eq!(outcomes, expected);
     }
 

@@ -4,7 +4,6 @@ use std::future::{poll_fn, ready};
 use std::mem::take;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -20,13 +19,13 @@ use tracing::{Span, info_span};
 use super::context::{Events, HostLink, Scope};
 use super::definition::Output;
 use super::followers::Followers;
+use super::host::EntityHost;
 use super::instance::AnyInstance;
 use super::pending_tasks::MovedTasks;
-use crate::durable::runtime::hosted_type::HostedType;
+use crate::durable::handle::OwnedShard;
 use crate::durable::schedule::{Tick, system_time};
 use crate::durable::shard::commit::Commit;
 use crate::durable::shard::feed::{Content, Item};
-use crate::durable::shard::state::Ownership;
 use crate::durable::store::records::{
     Address, Body, EntityKeys, FeedEntry, Marks, Position, Queued, ShardKey, StateKey, StoredEvent,
     StoredSnapshot, Timer, Trim, decode, digest, encode, successor,
@@ -56,9 +55,9 @@ pub(crate) enum Origin<'a> {
 
 impl Origin<'_> {
     /// Creates the span of a handler. A timer starts a new trace, because it can fire days later.
-    pub(crate) fn span(self, host: &HostedType, key: &str) -> Span {
+    pub(crate) fn span(self, host: &EntityHost, key: &str) -> Span {
         let tracer = host.tracer();
-        let entity_type = &*host.name;
+        let entity_type = &**host.name();
         if !tracer.is_enabled() {
             return Span::none();
         }
@@ -123,28 +122,26 @@ impl Activation {
 
     /// Reads the entity `key`. Its earlier commits must be acknowledged.
     pub(super) async fn load(
-        host: &HostedType,
-        ownership: Ownership,
+        host: &EntityHost,
+        shard: &OwnedShard,
         key: &str,
     ) -> Result<Loaded, Refusal> {
         let keys = EntityKeys(key);
-        let limit = PAGE_LEN.saturating_add(host.config.snapshot_interval) as usize;
+        let limit = PAGE_LEN.saturating_add(host.config().snapshot_interval) as usize;
         let mut range = keys.state();
-        let scan = |range: &Range<_>| {
-            host.scan_with_skip(ownership, range.clone(), limit, Some(keys.skip()))
-        };
+        let scan = |range: &Range<_>| shard.scan_with_skip(range.clone(), limit, Some(keys.skip()));
         // First, to share a call to the store with the reads that the caller has started.
         let mut next_page = scan(&range);
-        let mut this = Self::new(run_user_code(|| (host.entity_type.factory)(key))?);
+        let mut this = Self::new(run_user_code(|| (host.factory)(key))?);
         loop {
             let page = next_page.await?;
             for (record, value) in &page.records {
                 let record = keys.decode(record)?;
                 let joined = match record {
-                    StateKey::Snapshot => host.join_parts(ownership, keys, value).await?,
+                    StateKey::Snapshot => join_parts(shard, keys, value).await?,
                     _ => None,
                 };
-                let describe = format_args!("entity {}/{key}", host.name);
+                let describe = format_args!("entity {}/{key}", host.name());
                 let mut restore = || this.restore(record, joined.as_ref().unwrap_or(value));
                 let next = run_user_code(|| restore().map_err(|error| error.in_record(describe)))?;
                 if let ControlFlow::Break(version) = next {
@@ -225,13 +222,13 @@ impl Activation {
         span: &Span,
     ) -> Result<Output, Refusal> {
         let scope = self.instance.scope();
-        scope.now = link.host.wall_time();
+        scope.now = link.host.engine.wall_time();
         scope.tick = None;
         if let Origin::Message { body, .. } = origin {
             scope.outcome.clone_from(&body.outcome);
         }
         let (limit, setting) = match origin {
-            Origin::Call { .. } => (link.host.config.call_timeout, "call_timeout"),
+            Origin::Call { .. } => (link.host.config().call_timeout, "call_timeout"),
             Origin::Message { timeout, .. } | Origin::Timer { timeout, .. } => {
                 (timeout, "attempt_timeout")
             }
@@ -284,8 +281,8 @@ impl Activation {
     /// Adds the records for the changes of a handler to `commit`.
     pub(crate) fn prepare(
         &mut self,
-        host: &HostedType,
-        ownership: Ownership,
+        host: &EntityHost,
+        shard: &OwnedShard,
         key: &Arc<str>,
         commit: &mut Commit,
     ) -> Result<Prepared, Refusal> {
@@ -294,10 +291,7 @@ impl Activation {
             marks: self.marks,
             digest: self.digest,
             timers: Vec::new(),
-            moved_tasks: self
-                .instance
-                .scope()
-                .prepare_tasks(host, ownership, key, commit)?,
+            moved_tasks: self.instance.scope().prepare_tasks(shard, key, commit)?,
             updates: None,
         };
         let changes = self.instance.scope().changes.get_mut();
@@ -306,7 +300,7 @@ impl Activation {
         let is_deleted = changes.is_deleted;
         let has_work =
             !changes.messages.is_empty() || prepared.moved_tasks.iter().any(|(_, it)| it.is_some());
-        let has_more_timers = self.prepare_queue(host, ownership, key, &mut prepared, commit)?;
+        let has_more_timers = self.prepare_queue(host, shard, key, &mut prepared, commit)?;
         if is_dirty {
             self.prepare_state(host, key, events, &mut prepared, commit)?;
         }
@@ -318,8 +312,8 @@ impl Activation {
     /// Adds the messages and timers to `commit`, and returns whether the number of timers rises.
     fn prepare_queue(
         &mut self,
-        host: &HostedType,
-        ownership: Ownership,
+        host: &EntityHost,
+        shard: &OwnedShard,
         key: &Arc<str>,
         prepared: &mut Prepared,
         commit: &mut Commit,
@@ -331,7 +325,7 @@ impl Activation {
         let messages = take(&mut changes.messages);
         let timers = take(&mut changes.timers);
         let enqueue = |commit: &mut Commit, due, to, body| {
-            let id = host.next_id(ownership);
+            let id = shard.next_id();
             let sender = Arc::clone(key);
             let body = Arc::new(body);
             let since = now.max(due);
@@ -341,18 +335,18 @@ impl Activation {
                 since,
                 body,
             };
-            commit.enqueue_message(ownership.shard, Position { due, id }, entry)
+            commit.enqueue_message(shard.number(), Position { due, id }, entry)
         };
         for (to, body) in messages {
             enqueue(commit, 0, to, body);
         }
         let mut count = scope.timers.len();
         for (name, body) in timers {
-            let to = Address::entity(&host.name, key);
+            let to = Address::entity(host.name(), key);
             if let Some(&position) = scope.timers.get(&name) {
                 commit.delete(ShardKey::Queue(position).encode());
                 commit.delete(keys.timer(&name, position));
-                commit.remove_timer(ownership.shard, Arc::clone(key), to.clone(), position);
+                commit.remove_timer(shard.number(), Arc::clone(key), to.clone(), position);
                 count -= 1;
             }
             let position = body.map(|body| {
@@ -364,7 +358,7 @@ impl Activation {
             });
             prepared.timers.push((name, position));
         }
-        if count > host.config.max_timers.max(scope.timers.len()) {
+        if count > host.config().max_timers.max(scope.timers.len()) {
             return Err(Refusal::failed(format_args!(
                 "the entity would have {count} timers; cancel some, or raise `max_timers`"
             )));
@@ -374,7 +368,7 @@ impl Activation {
 
     fn prepare_state(
         &mut self,
-        host: &HostedType,
+        host: &EntityHost,
         key: &Arc<str>,
         events: Events,
         prepared: &mut Prepared,
@@ -396,7 +390,7 @@ impl Activation {
         let has_followers = !self.followers.is_empty();
         if has_events && entry.len() > 0 {
             commit.add_to_feed(&entry);
-            if host.has_projections.load(Ordering::Relaxed) {
+            if host.registered.has_projections() {
                 commit.items = copy_items(key, &entry, &events);
             }
         }
@@ -437,12 +431,12 @@ impl Activation {
     /// store it afterward. Without a snapshot, loading is only slower.
     pub(crate) fn add_snapshot(
         &mut self,
-        host: &HostedType,
+        host: &EntityHost,
         key: &Arc<str>,
         prepared: &mut Prepared,
         commit: &mut Commit,
     ) -> Vec<Commit> {
-        let interval = host.config.snapshot_interval;
+        let interval = host.config().snapshot_interval;
         let revision = prepared.revision;
         let is_due = revision / interval > self.revision / interval;
         if !is_due || !self.instance.has_events() || revision == prepared.marks.deleted {
@@ -451,8 +445,8 @@ impl Activation {
         let state = match run_user_code(|| self.instance.encode_state()) {
             Ok(state) => state,
             Err(refusal) => {
-                if let Some(suppressed) = host.admit_warning("snapshot") {
-                    let entity_type = &*host.name;
+                if let Some(suppressed) = host.engine.admit_warning("snapshot") {
+                    let entity_type = &**host.name();
                     let key = &**key;
                     let error = refusal.text();
                     tracing::warn!(
@@ -471,11 +465,13 @@ impl Activation {
             parts: mut commits,
             mut last,
         } = SnapshotCommits::new(host, keys, revision, &state);
-        if host.config.event_retention.is_some() {
+        if host.config().event_retention.is_some() {
             let first = prepared.marks.trimmed + 1;
             prepared.trim(key, first, self.instance.scope().now, &mut last);
         }
-        match commits.is_empty() && commit.size + last.size <= host.max_commit_size() {
+        match commits.is_empty()
+            && commit.size + last.size <= host.engine.settings.max_commit_size()
+        {
             true => commit.append(last),
             false => commits.push(last),
         }
@@ -517,7 +513,7 @@ pub(super) struct SnapshotCommits {
 
 impl SnapshotCommits {
     pub(super) fn new(
-        host: &HostedType,
+        host: &EntityHost,
         keys: EntityKeys<'_>,
         revision: u64,
         state: &[u8],
@@ -525,7 +521,7 @@ impl SnapshotCommits {
         let mut last = Commit::default();
         let mut commits = Vec::new();
         // Half, which leaves room for the keys.
-        let part_size = (host.max_commit_size() / 2).max(1);
+        let part_size = (host.engine.settings.max_commit_size() / 2).max(1);
         let (inline, parts): (&[u8], &[u8]) = match state.len() <= part_size {
             true => (state, &[]),
             false => (&[], state),
@@ -633,48 +629,24 @@ fn snapshot_record(revision: u64, parts: u32, state: &[u8]) -> Vec<u8> {
     })
 }
 
-impl HostedType {
-    fn on_handler_timeout(&self, handler: &'static str, limit: Duration, setting: &str) {
-        *self
-            .state
-            .lock()
-            .counters
-            .timeouts
-            .entry(handler)
-            .or_default() += 1;
-        if let Some(suppressed) = self.admit_warning("handler timeout") {
-            let entity_type = &*self.name;
-            tracing::warn!(
-                entity_type,
-                handler,
-                ?limit,
-                suppressed,
-                "cancelled a handler that blocks its entity; give what it awaits a timeout, or \
-                 raise `{setting}`"
-            );
-        }
+/// Returns the record `snapshot` with the state from its parts, if it has any.
+async fn join_parts(
+    shard: &OwnedShard,
+    keys: EntityKeys<'_>,
+    snapshot: &[u8],
+) -> Result<Option<Vec<u8>>, Refusal> {
+    let StoredSnapshot {
+        revision, parts, ..
+    } = decode(snapshot)?;
+    let mut state = Vec::new();
+    for index in 0..parts {
+        let part = shard.get(keys.part(revision, index)).await?;
+        state.extend(part.ok_or_else(|| {
+            let entity = format_args!("{}/{}", shard.engine.name(), keys.0);
+            Refusal::failed(format_args!(
+                "part {index} of the snapshot of {entity} is missing"
+            ))
+        })?);
     }
-
-    /// Returns the record `snapshot` with the state from its parts, if it has any.
-    async fn join_parts(
-        &self,
-        ownership: Ownership,
-        keys: EntityKeys<'_>,
-        snapshot: &[u8],
-    ) -> Result<Option<Vec<u8>>, Refusal> {
-        let StoredSnapshot {
-            revision, parts, ..
-        } = decode(snapshot)?;
-        let mut state = Vec::new();
-        for index in 0..parts {
-            let part = self.get(ownership, keys.part(revision, index)).await?;
-            state.extend(part.ok_or_else(|| {
-                let entity = format_args!("{}/{}", self.name, keys.0);
-                Refusal::failed(format_args!(
-                    "part {index} of the snapshot of {entity} is missing"
-                ))
-            })?);
-        }
-        Ok((parts > 0).then(|| snapshot_record(revision, 0, &state)))
-    }
+    Ok((parts > 0).then(|| snapshot_record(revision, 0, &state)))
 }

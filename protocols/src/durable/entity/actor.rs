@@ -18,22 +18,25 @@ use super::activation::{Activation, Origin, run_user_code};
 use super::context::HostLink;
 use super::definition::Output;
 use super::followers::fit_message;
+use super::host::EntityHost;
 use super::rebuild::FailedRebuild;
 use super::request_filter::RequestFilter;
-use crate::durable::delivery::inbox::Sender;
-use crate::durable::runtime::hosted_type::HostedType;
+use crate::durable::engine::{BacklogLimit, Counter};
+use crate::durable::handle::OwnedShard;
 use crate::durable::schedule::millis;
 use crate::durable::shard::commit::Commit;
-use crate::durable::shard::state::{AwaitedWrite, Ownership};
+use crate::durable::shard::state::{AwaitedWrite, Ownership, StoredReply, find_reply};
 use crate::durable::store::Page;
 use crate::durable::store::records::{
-    EntityKeys, Inbox, StepOutcome, StoredEvent, StoredRequest, Timer, decode, encode, last_number,
+    CallId, EntityKeys, Inbox, ShardKey, StepOutcome, StoredEvent, StoredRequest, Timer, decode,
+    encode, last_number,
 };
-use crate::durable::task::permits::LIMITER_KEY;
 use crate::durable::wire::{
     Cleanup, Command, Delivery, Follow, Identity, Message, Messages, ProjectionRequest, Receipt,
     Refusal, Request, Response, StepAction, StepId, Updates, not_owned,
 };
+use crate::durable::workers::inbox::{SenderId, finish_cleanup, is_obsolete, read_inbox};
+use crate::durable::workers::permit_server::LIMITER_KEY;
 
 /// The longest timeout of a call that is remembered in memory. A longer one is looked up in the
 /// store, like a caller's own request ID.
@@ -52,10 +55,10 @@ const MAX_REPLY_SIZE: usize = 4_000_000;
 const MAX_UPDATES: usize = 256;
 
 pub(crate) struct EntityActor {
-    pub(super) host: Arc<HostedType>,
+    pub(super) host: Arc<EntityHost>,
     pub(super) key: Arc<str>,
     /// The claim of the shard under which the other fields are valid.
-    pub(super) ownership: Ownership,
+    pub(super) shard: OwnedShard,
     /// The write with the last commit, which each response waits for. At first it is the last one
     /// of the shard, because an earlier actor may have left commits.
     pub(super) last_write: AwaitedWrite,
@@ -108,8 +111,10 @@ impl Actor for EntityActor {
                     let result = Box::pin(self.on_attempt_end(&end)).await;
                     self.respond(reply, result);
                 }
-                Request::Report(report, reply) => reply.send(self.host.on_report(*report)),
-                Request::AwaitPermits(session, reply) => self.host.on_await_permits(session, reply),
+                Request::Report(report, reply) => reply.send(self.host.permits.on_report(*report)),
+                Request::AwaitPermits(session, reply) => {
+                    self.host.permits.on_await_permits(session, reply)
+                }
             }
             Ok(())
         })
@@ -118,9 +123,9 @@ impl Actor for EntityActor {
     /// The next owner would fence the unfinished writes, and their callers would have to ask again.
     async fn stopped(&mut self, _: StopReason, _: &mut Context<Self>) -> ActorResult {
         if *self.key == *LIMITER_KEY {
-            self.host.limiter.lock().waiters.clear();
+            self.host.permits.release_waiters();
         }
-        drop(self.host.flush(self.ownership, self.last_write).await);
+        drop(self.shard.flush(self.last_write).await);
         Ok(())
     }
 
@@ -146,15 +151,15 @@ impl Actor for EntityActor {
 }
 
 impl EntityActor {
-    pub(crate) fn new(host: &Arc<HostedType>, key: &str) -> Self {
-        let shard = host.runtime.sharding().shard_of(key);
+    pub(crate) fn new(host: &Arc<EntityHost>, key: &str) -> Self {
+        let unclaimed = Ownership {
+            shard: host.runtime.sharding().shard_of(key),
+            ..Ownership::default()
+        };
         Self {
             host: Arc::clone(host),
             key: key.into(),
-            ownership: Ownership {
-                shard,
-                ..Ownership::default()
-            },
+            shard: OwnedShard::new(&host.engine, unclaimed),
             last_write: AwaitedWrite::Last,
             feed_end: None,
             activation: None,
@@ -164,10 +169,11 @@ impl EntityActor {
     }
 
     pub(super) async fn enter(&mut self) -> Result<(), Refusal> {
-        let ownership = self.host.enter(self.ownership.shard).await?;
-        if ownership != self.ownership {
-            (self.ownership, self.last_write, self.activation) =
-                (ownership, AwaitedWrite::Last, None);
+        let ownership = self.host.engine.enter(self.shard.number()).await?;
+        if ownership != self.shard.ownership {
+            self.shard.ownership = ownership;
+            self.last_write = AwaitedWrite::Last;
+            self.activation = None;
             self.feed_end = None;
             self.requests = None;
             self.failed_rebuild = None;
@@ -181,15 +187,13 @@ impl EntityActor {
         reply: Response<T>,
         result: Result<T, Refusal>,
     ) {
-        let leased = self.host.leased_epoch(self.ownership.shard);
-        match (result, leased) {
+        match (result, self.shard.check_lease()) {
             (Err(refusal @ Refusal::Unavailable(_)), _) | (_, Err(refusal)) => {
-                reply.send(Err(refusal))
+                reply.send(Err(refusal));
             }
-            (_, Ok(epoch)) if epoch != self.ownership.owner.epoch => reply.send(Err(not_owned())),
-            (result, Ok(_)) => {
+            (result, Ok(())) => {
                 let send = |written: Result<(), Refusal>| reply.send(written.and(result));
-                self.host.after_write(self.ownership, self.last_write, send);
+                self.shard.after_write(self.last_write, send);
             }
         }
     }
@@ -214,7 +218,7 @@ impl EntityActor {
     }
 
     pub(super) async fn flush(&mut self) -> Result<(), Refusal> {
-        self.host.flush(self.ownership, self.last_write).await?;
+        self.shard.flush(self.last_write).await?;
         self.last_write = AwaitedWrite::Nothing;
         Ok(())
     }
@@ -222,7 +226,7 @@ impl EntityActor {
     fn reset_filter(&mut self) {
         let (usage, limit) = (
             &self.host.request_filters,
-            self.host.config.max_cached_request_ids,
+            self.host.config().max_cached_request_ids,
         );
         self.requests = Some(Box::new(RequestFilter::new(&self.key, usage, limit)));
     }
@@ -230,7 +234,7 @@ impl EntityActor {
     /// Starts to read the next page of request IDs, if the filter needs one.
     fn read_requests(&self) -> impl Future<Output = Option<Result<Page, Refusal>>> + use<> {
         let next = self.requests.as_ref().and_then(|it| it.next_page());
-        OptionFuture::from(next.map(|(keys, len)| self.host.scan(self.ownership, keys, len)))
+        OptionFuture::from(next.map(|(keys, len)| self.shard.scan(keys, len)))
     }
 
     /// After an error, the next lookup reads the page again.
@@ -242,7 +246,7 @@ impl EntityActor {
 
     /// Returns the record `key` of a request, which the caller may then store.
     async fn find_request(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
-        let retention = self.host.config.request_retention;
+        let retention = self.host.config().request_retention;
         if self
             .requests
             .as_ref()
@@ -258,8 +262,10 @@ impl EntityActor {
                 return Ok(None);
             }
         }
-        self.host.state.lock().counters.request_lookups += 1;
-        let record = self.host.get(self.ownership, key.to_vec());
+        self.host
+            .engine
+            .update(|engine| engine.count(Counter::RequestLookup));
+        let record = self.shard.get(key.to_vec());
         // These reads share its round trip. A repeat gets its reply even if they fail.
         if self.activation.is_none() {
             self.activation = self.take_activation().await.ok();
@@ -272,9 +278,9 @@ impl EntityActor {
 
     fn log_failure(&self, what: &'static str, refusal: &Refusal) {
         if let Refusal::Failed(error) = refusal
-            && let Some(suppressed) = self.host.admit_warning(what)
+            && let Some(suppressed) = self.host.engine.admit_warning(what)
         {
-            let entity_type = &*self.host.name;
+            let entity_type = &**self.host.name();
             let key = &*self.key;
             tracing::error!(entity_type, key, error, suppressed, "{what}");
         }
@@ -291,14 +297,14 @@ impl EntityActor {
         let mut activation = self.take_activation().await?;
         let link = HostLink {
             host: Arc::clone(&self.host),
-            ownership: self.ownership,
+            ownership: self.shard.ownership,
             last_write: self.last_write,
         };
         let span = origin.span(&self.host, &self.key);
         let result = activation.run(link, command, origin, &span).await;
         let scope = activation.instance.scope();
         if scope.changes.get_mut().task_changes.is_some() && !scope.pending_tasks.is_empty() {
-            Box::pin(scope.read_cancelled(&self.host, self.ownership, &self.key)).await?;
+            Box::pin(scope.read_cancelled(&self.shard, &self.key)).await?;
         }
         let _entered = span.enter();
         if let Some(cause) = self.host.tracer().current() {
@@ -345,17 +351,20 @@ impl EntityActor {
     ) -> Result<(), Refusal> {
         let host = &self.host;
         let mut commit = Commit::default();
-        let mut prepared = activation.prepare(host, self.ownership, &self.key, &mut commit)?;
+        let mut prepared = activation.prepare(host, &self.shard, &self.key, &mut commit)?;
         finish(self, &mut commit)?;
         if commit.size > 0 {
-            host.check_size(&commit)?;
+            host.engine.settings.check_size(&commit)?;
             let snapshot = activation.add_snapshot(host, &self.key, &mut prepared, &mut commit);
-            let is_message = matches!(origin, Origin::Message { .. });
-            let committed = host.commit(self.ownership, commit, is_message)?;
+            let limit = match origin {
+                Origin::Message { .. } => BacklogLimit::Doubled,
+                Origin::Call { .. } | Origin::Timer { .. } => BacklogLimit::Normal,
+            };
+            let committed = self.shard.commit(commit, limit)?;
             self.last_write = AwaitedWrite::Sequence(committed.sequence);
             self.feed_end = Some(committed.feed_end);
             for part in snapshot {
-                self.last_write = AwaitedWrite::Sequence(host.add_to_write(self.ownership, part)?);
+                self.last_write = AwaitedWrite::Sequence(self.shard.add_to_write(part)?);
             }
         }
         for (follower, updates) in activation.finish(prepared) {
@@ -372,10 +381,10 @@ impl EntityActor {
         let mut commit = Commit::default();
         add(self, &mut commit)?;
         if commit.size > 0 {
-            self.host.check_size(&commit)?;
+            self.host.engine.settings.check_size(&commit)?;
             let sequence = match commit.messages.is_empty() {
-                true => self.host.add_to_write(self.ownership, commit)?,
-                false => self.host.commit(self.ownership, commit, true)?.sequence,
+                true => self.shard.add_to_write(commit)?,
+                false => self.shard.commit(commit, BacklogLimit::Doubled)?.sequence,
             };
             self.last_write = AwaitedWrite::Sequence(sequence);
         }
@@ -385,7 +394,7 @@ impl EntityActor {
     async fn on_command(&mut self, command: &Command) -> Result<Bytes, Refusal> {
         self.enter().await?;
         let keys = EntityKeys(&self.key);
-        let epoch = self.ownership.owner.epoch;
+        let epoch = self.shard.ownership.owner.epoch;
         let is_resident = command.remaining <= millis(MAX_RESIDENT_TIMEOUT);
         let key = match &command.identity {
             Identity::Step(step, action) => {
@@ -404,7 +413,9 @@ impl EntityActor {
         let stored = self.stored_reply(command, is_resident, key.as_ref()).await;
         self.host.log_lookup(&self.key, command, &stored);
         if let Some(reply) = stored? {
-            self.host.state.lock().counters.duplicates += 1;
+            self.host
+                .engine
+                .update(|engine| engine.count(Counter::Duplicate));
             return Ok(reply);
         }
         let store_reply = |this: &Self, commit: &mut Commit, output: &Output| {
@@ -428,7 +439,7 @@ impl EntityActor {
         let has_changes = commit.size > 0;
         let (key, payload, retention) = match (&command.identity, key) {
             (Identity::Request(_), Some(key)) => {
-                let retention = self.host.config.request_retention.max(remaining);
+                let retention = self.host.config().request_retention.max(remaining);
                 (key, &command.payload[..], retention)
             }
             // Nothing in memory would stop an earlier attempt of a call that lasts this long.
@@ -438,9 +449,7 @@ impl EntityActor {
             _ if has_changes => return commit.store_reply(command.id, command.remaining, reply),
             _ => return,
         };
-        let due = self.host.wall_time().saturating_add(millis(retention));
-        self.host
-            .add_expiry(commit, self.ownership, &key, due, retention);
+        self.shard.context().add_expiry(commit, &key, retention);
         let command = payload;
         commit.put(key, encode(&StoredRequest { command, reply }));
     }
@@ -452,19 +461,18 @@ impl EntityActor {
         is_resident: bool,
         key: Option<&Vec<u8>>,
     ) -> Result<Option<Bytes>, Refusal> {
-        let host = &self.host;
-        let ownership = self.ownership;
+        let engine = &self.host.engine;
+        let ownership = self.shard.ownership;
         let remaining = is_resident.then(|| Duration::from_millis(command.remaining));
-        if host.check_call(ownership, command, remaining)? {
-            return Box::pin(host.read_reply(ownership, command.id))
-                .await
-                .map(Some);
+        let uptime = engine.uptime();
+        if engine.update(|engine| engine.check_call(uptime, ownership, command, remaining))? {
+            return Box::pin(self.read_reply(command.id)).await.map(Some);
         }
         let stored = match key {
             None => None,
             // A resent call is rare, and stores no such record.
             Some(key) if is_resident && command.request_id().is_none() => {
-                host.get(ownership, key.clone()).await?
+                self.shard.get(key.clone()).await?
             }
             Some(key) => Box::pin(self.find_request(key)).await?,
         };
@@ -472,10 +480,26 @@ impl EntityActor {
             return Ok(None);
         };
         let stored: StoredRequest<'_> = decode(&stored)?;
-        let is_repeat = || (host.entity_type.is_repeat)(stored.command, &command.payload);
+        let is_repeat = || (host.is_repeat)(stored.command, &command.payload);
         match stored.command.is_empty() || run_user_code(is_repeat)? {
             true => Ok(Some(Bytes::copy_from_slice(stored.reply))),
             false => Err(Refusal::Conflict),
+        }
+    }
+
+    /// Returns the reply that an attempt of `call` has stored in the tail or in a record.
+    async fn read_reply(&mut self, call: CallId) -> Result<Bytes, Refusal> {
+        let ownership = self.shard.ownership;
+        match self
+            .host
+            .engine
+            .read(|engine| engine.stored_reply(ownership, call))?
+        {
+            StoredReply::Found(reply) => Ok(reply),
+            StoredReply::InRecord(number) => {
+                let record = self.shard.get(ShardKey::Replies(number).encode()).await?;
+                find_reply(&record.unwrap_or_default(), call)
+            }
         }
     }
 
@@ -494,21 +518,21 @@ impl EntityActor {
             since: step.started_at,
             outcome,
         };
-        let mut stored = match self.host.read_inbox(self.ownership, key.clone()).await? {
+        let mut stored = match read_inbox(&self.shard, key.clone()).await? {
             Some(Inbox::Step { outcome, .. }) => Some(outcome),
             _ => None,
         };
-        let sender = Sender::new(entity_type, sender_key);
+        let sender = SenderId::new(entity_type, sender_key);
         let is_new = stored.is_none();
-        let host = &self.host;
         let cancelled = record(StepOutcome::Cancelled);
-        if is_new && host.is_obsolete(self.ownership, sender, &cancelled).await? {
+        if is_new && is_obsolete(&self.shard, sender, &cancelled).await? {
             stored = Some(StepOutcome::Cancelled);
         }
         let put = |this: &Self, commit: &mut Commit, record: &Inbox| {
             if is_new {
-                this.host
-                    .schedule_cleanup(commit, this.ownership, &this.key, &key);
+                this.shard
+                    .context()
+                    .schedule_cleanup(commit, &this.key, &key);
             }
             commit.put(key.clone(), encode(record));
             Ok(())
@@ -533,7 +557,9 @@ impl EntityActor {
                 return outcome_of(&self.execute(command, origin, finish).await?);
             }
             (Some(outcome), _) => {
-                self.host.state.lock().counters.duplicates += 1;
+                self.host
+                    .engine
+                    .update(|engine| engine.count(Counter::Duplicate));
                 outcome
             }
         };
@@ -549,7 +575,7 @@ impl EntityActor {
             timeout,
             timer_owner,
         } = delivery;
-        if timer_owner.is_some_and(|it| it != self.ownership.owner) {
+        if timer_owner.is_some_and(|it| it != self.shard.ownership.owner) {
             return Err(not_owned());
         }
         let limit = Duration::from_millis(*timeout);
@@ -557,12 +583,12 @@ impl EntityActor {
         for Messages { sender, messages } in channels {
             let is_timer = messages.iter().all(|it| it.position.is_timer());
             let key = (!is_timer).then(|| EntityKeys(&self.key).inbox(sender_type, sender));
-            reads.push(key.map(|key| self.host.read_inbox(self.ownership, key)));
+            reads.push(key.map(|key| read_inbox(&self.shard, key)));
         }
         let mut receipts = Vec::new();
         let mut slice_end = None;
         for (Messages { sender, messages }, read) in channels.iter().zip(reads) {
-            let sender = Sender::new(sender_type, sender);
+            let sender = SenderId::new(sender_type, sender);
             let mut inbox = OptionFuture::from(read).await.transpose()?.flatten();
             let mut receipt = Receipt::default();
             for message in messages {
@@ -580,7 +606,7 @@ impl EntityActor {
                     let command = &message.body.payload;
                     receipt.refusal = handled
                         .err()
-                        .map(|it| self.host.defer_stranded(command, it));
+                        .map(|it| self.host.registered.defer_stranded(command, it));
                 } else {
                     self.host
                         .log_repeated_message(&self.key, &message.body.payload);
@@ -599,7 +625,7 @@ impl EntityActor {
     /// Handles a message that `inbox`, the record of its sender, does not include.
     async fn on_message(
         &mut self,
-        sender: Sender<'_>,
+        sender: SenderId<'_>,
         message: &Message,
         inbox: &mut Option<Inbox>,
         limit: Duration,
@@ -609,12 +635,7 @@ impl EntityActor {
         let is_new = inbox.is_none();
         let since = inbox.as_ref().map_or(since, |it| it.since().max(since));
         let record = Inbox::Messages { last, since };
-        if is_new
-            && self
-                .host
-                .is_obsolete(self.ownership, sender, &record)
-                .await?
-        {
+        if is_new && is_obsolete(&self.shard, sender, &record).await? {
             self.host
                 .log_repeated_message(&self.key, &message.body.payload);
             return Ok(());
@@ -622,8 +643,9 @@ impl EntityActor {
         let consume = |this: &Self, commit: &mut Commit| {
             let key = EntityKeys(&this.key).inbox(sender.entity_type, sender.key);
             if is_new {
-                this.host
-                    .schedule_cleanup(commit, this.ownership, &this.key, &key);
+                this.shard
+                    .context()
+                    .schedule_cleanup(commit, &this.key, &key);
             }
             commit.put(key, encode(&record));
             Ok(())
@@ -675,14 +697,17 @@ impl EntityActor {
     }
 
     fn on_control(&self, request: &ProjectionRequest, reply: Response<()>) {
-        self.host
-            .control(self.ownership, &self.key, self.feed_end, request, reply);
+        let now = self.host.engine.now();
+        let ownership = self.shard.ownership;
+        self.host.engine.update(|engine| {
+            engine.control_projection(now, ownership, &self.key, self.feed_end, request, reply);
+        });
     }
 
     /// Runs in the actor, so that no message or step changes the record meanwhile.
     async fn on_cleanup(&mut self, cleanup: Cleanup) -> Result<(), Refusal> {
         self.enter().await?;
-        let finished = self.host.finish_cleanup(self.ownership, &self.key, cleanup);
+        let finished = finish_cleanup(&self.shard, &self.key, cleanup);
         let commit = finished.await?;
         self.commit_records(|_, records| {
             *records = commit;
@@ -704,12 +729,12 @@ impl EntityActor {
             Ok(activation) => self.activation.insert(activation),
             Err(refusal) => return reply.send(Err(refusal)),
         };
-        let name = Arc::clone(&self.host.name);
+        let name = Arc::clone(self.host.name());
         let key = Arc::clone(&self.key);
         let reply = reply.adapt(move |updates: Result<_, _>| fit_message(updates?, &name, &key));
         let revision = activation.revision;
         if let Some(session) = waiter.filter(|_| after == Some(revision)) {
-            let polls = &self.host.runtime.shared.waiting_polls;
+            let polls = self.host.runtime.waiting_polls();
             return activation.followers.add(polls, session, reply);
         }
         let updates = match after {
@@ -718,15 +743,14 @@ impl EntityActor {
                 if (activation.marks.deleted..revision).contains(&after)
                     && activation.instance.has_events() =>
             {
-                let host = Arc::clone(&self.host);
+                let shard = self.shard.clone();
                 let key = Arc::clone(&self.key);
-                let ownership = self.ownership;
                 let last_write = self.last_write;
                 // If no task can start, the subscriber gets no reply and asks again.
                 return drop(ctx.spawn_task(async move {
                     let read = async {
-                        host.flush(ownership, last_write).await?;
-                        host.read_events(ownership, &key, after, revision).await
+                        shard.flush(last_write).await?;
+                        read_events(&shard, &key, after, revision).await
                     };
                     reply.send(read.await);
                 }));
@@ -752,39 +776,36 @@ pub(super) fn accept(output: &Output) -> Result<(), Refusal> {
     }
 }
 
-impl HostedType {
-    /// Reads the next durable events of the entity `key`, from `after` up to `last`.
-    async fn read_events(
-        &self,
-        ownership: Ownership,
-        key: &str,
-        after: u64,
-        last: u64,
-    ) -> Result<Updates, Refusal> {
-        /// Well below the limit of a remote message.
-        const MAX_SIZE: usize = 1 << 20;
-        let keys = EntityKeys(key).events(after + 1..last + 1);
-        let page = self.scan(ownership, keys.clone(), MAX_UPDATES).await?;
-        if page
-            .records
-            .first()
-            .is_none_or(|(first, _)| *first != keys.start)
-        {
-            return Ok(Updates::Missed);
-        }
-        let mut events = Vec::new();
-        let mut size = 0;
-        for (number, (record, value)) in (after + 1..).zip(page.records) {
-            // A later trim can run before an earlier one.
-            if last_number(&record)? != number {
-                break;
-            }
-            events.push(Bytes::copy_from_slice(StoredEvent::decode(&value)?.event));
-            size += value.len();
-            if size >= MAX_SIZE {
-                break;
-            }
-        }
-        Ok(Updates::Events(events))
+/// Reads the next durable events of the entity `key`, from `after` up to `last`.
+async fn read_events(
+    shard: &OwnedShard,
+    key: &str,
+    after: u64,
+    last: u64,
+) -> Result<Updates, Refusal> {
+    /// Well below the limit of a remote message.
+    const MAX_SIZE: usize = 1 << 20;
+    let keys = EntityKeys(key).events(after + 1..last + 1);
+    let page = shard.scan(keys.clone(), MAX_UPDATES).await?;
+    if page
+        .records
+        .first()
+        .is_none_or(|(first, _)| *first != keys.start)
+    {
+        return Ok(Updates::Missed);
     }
+    let mut events = Vec::new();
+    let mut size = 0;
+    for (number, (record, value)) in (after + 1..).zip(page.records) {
+        // A later trim can run before an earlier one.
+        if last_number(&record)? != number {
+            break;
+        }
+        events.push(Bytes::copy_from_slice(StoredEvent::decode(&value)?.event));
+        size += value.len();
+        if size >= MAX_SIZE {
+            break;
+        }
+    }
+    Ok(Updates::Events(events))
 }

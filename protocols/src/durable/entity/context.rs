@@ -13,11 +13,12 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use super::definition::{CommandTarget, DurableEntity, NoEvents};
+use super::host::EntityHost;
 use super::keys::key_text;
 use super::pending_tasks::PendingTasks;
 use super::task_changes::TaskChanges;
 use crate::durable::error::CommandError;
-use crate::durable::runtime::hosted_type::HostedType;
+use crate::durable::handle::OwnedShard;
 use crate::durable::sagas::{check_id, check_size, max_value_size, sagas_not_started};
 use crate::durable::schedule::{Schedule, Tick, system_time, unix_millis};
 use crate::durable::shard::state::{AwaitedWrite, Ownership};
@@ -44,7 +45,7 @@ pub struct EntityContext<E: DurableEntity> {
 
 /// What connects a running handler to the shard of its entity.
 pub(crate) struct HostLink {
-    pub(crate) host: Arc<HostedType>,
+    pub(crate) host: Arc<EntityHost>,
     pub(crate) ownership: Ownership,
     /// The write with the entity's last commit.
     pub(crate) last_write: AwaitedWrite,
@@ -100,7 +101,11 @@ impl Scope {
         let Some(HostLink { host, .. }) = &self.link else {
             return Some(1);
         };
-        let version = host.runtime.sagas(name).map(|it| it.input_version());
+        let version = host
+            .runtime
+            .router()
+            .sagas(name)
+            .map(|it| it.input_version());
         if version.is_none() {
             let mut changes = self.changes.lock();
             changes.lacks_sagas |= changes.error.is_none();
@@ -319,7 +324,8 @@ impl<E: DurableEntity> EntityContext<E> {
         let Some(link) = &self.scope.link else {
             return Ok(());
         };
-        Ok(link.host.flush(link.ownership, link.last_write).await?)
+        let shard = OwnedShard::new(&link.host.engine, link.ownership);
+        Ok(shard.flush(link.last_write).await?)
     }
 }
 

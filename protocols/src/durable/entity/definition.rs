@@ -4,7 +4,6 @@ use std::fmt::{Debug, Display};
 use std::str::FromStr;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use greenroom::Failure;
 use greenroom::codec::{self, CodecError, Stored};
 use serde::de::DeserializeOwned;
@@ -12,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::context::EntityContext;
 use super::reply_types::ReplyTypes;
-use crate::durable::attempt::{StepError, Task, TaskError, TaskKind};
+use crate::durable::attempt::{AttemptFuture, StepError, Task, TaskError, TaskKind};
 use crate::durable::wire::shorten;
 
 /// An entity whose state is stored. Implement it with [`entity`](macro@crate::durable::entity).
@@ -192,9 +191,6 @@ pub trait DurableEntity: Sized + Send + 'static {
         Ok(false)
     }
 }
-
-/// An attempt of a task, which returns its encoded result.
-pub type AttemptFuture = BoxFuture<'static, Result<Result<Vec<u8>, CodecError>, StepError>>;
 
 /// The return type of a task, even if it is an alias.
 #[diagnostic::on_unimplemented(

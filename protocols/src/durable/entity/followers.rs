@@ -6,47 +6,17 @@
 //! connection's slots for asks until it is dropped. So an entity keeps only the last poll of each
 //! node, and the polls of a node can take only a part of those slots.
 
-use std::collections::BTreeMap;
 use std::mem::take;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
-use parking_lot::Mutex;
-
+use crate::durable::runtime::waiting_polls::WaitingPolls;
 use crate::durable::wire::{Refusal, Response, Updates};
-
-/// The most polls of one node that wait on this one. It leaves half of the 100,000 pending asks of
-/// a connection to commands.
-const MAX_WAITING_POLLS: usize = 50_000;
 
 /// Below the limit of a remote message, so that a subscription works alike from every node.
 const MAX_UPDATES_SIZE: usize = 4_000_000;
 
 /// The most bytes that the encoding of a response adds to each event.
 const EVENT_OVERHEAD: usize = 5;
-
-/// The number of polls that wait on this node, as a reference count for each session.
-#[derive(Default)]
-pub(crate) struct WaitingPolls(Mutex<BTreeMap<u64, Weak<()>>>);
-
-impl WaitingPolls {
-    /// Counts a poll of `session` until the result is dropped.
-    fn admit(&self, session: u64) -> Result<Arc<()>, Refusal> {
-        let mut sessions = self.0.lock();
-        match sessions.get(&session).and_then(Weak::upgrade) {
-            Some(count) if Arc::strong_count(&count) <= MAX_WAITING_POLLS => Ok(count),
-            Some(_) => Err(Refusal::Overloaded(format!(
-                "the subscriber's node already follows {MAX_WAITING_POLLS} entities on the \
-                 entity's node; subscribe to fewer, add nodes, or use a projection"
-            ))),
-            None => {
-                let count = Arc::new(());
-                sessions.retain(|_, it| it.strong_count() > 0);
-                sessions.insert(session, Arc::downgrade(&count));
-                Ok(count)
-            }
-        }
-    }
-}
 
 /// The polls that wait for the next change of one entity.
 #[derive(Default)]
@@ -120,20 +90,6 @@ pub(crate) fn fit_message(mut updates: Updates, name: &str, key: &str) -> Result
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn each_node_can_have_a_limited_number_of_waiting_polls() {
-        let polls = WaitingPolls::default();
-        let admit = |_| polls.admit(1).unwrap();
-        let mut admitted: Vec<_> = (0..MAX_WAITING_POLLS).map(admit).collect();
-        assert!(matches!(polls.admit(1), Err(Refusal::Overloaded(_))));
-        assert!(polls.admit(2).is_ok());
-        admitted.pop();
-        assert!(polls.admit(1).is_ok());
-        drop(admitted);
-        assert!(polls.admit(3).is_ok());
-        assert_eq!(polls.0.lock().len(), 1);
-    }
 
     #[test]
     fn page_of_events_is_cut_to_the_size_of_a_message() {

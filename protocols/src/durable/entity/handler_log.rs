@@ -5,12 +5,14 @@
 //! The report of a failed simulation is built from these events, by their target and the names of
 //! their fields. They have no arguments, replies or errors of handlers, which can be personal data.
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use greenroom::panic::catch_panic;
 
 use super::activation::Origin;
 use super::definition::Output;
-use crate::durable::runtime::hosted_type::HostedType;
+use super::host::EntityHost;
+use crate::durable::engine::Counter;
 use crate::durable::store::records::StepOutcome;
 use crate::durable::wire::{Command, Refusal, TARGET};
 
@@ -22,7 +24,7 @@ impl<'a> Origin<'a> {
     }
 }
 
-impl HostedType {
+impl EntityHost {
     /// Logs a command whose handler has run. Its commit is not durable yet.
     pub(crate) fn log_execution(
         &self,
@@ -79,6 +81,24 @@ impl HostedType {
         self.log_command(key, command, ("message", None), "is skipped as a repeat");
     }
 
+    /// Counts and logs a `handler` that was cancelled at `limit`, which is the value of `setting`.
+    pub(super) fn on_handler_timeout(&self, handler: &'static str, limit: Duration, setting: &str) {
+        let timeout = Counter::HandlerTimeout(handler);
+        self.engine.update(|engine| engine.count(timeout));
+
+        if let Some(suppressed) = self.engine.admit_warning("handler timeout") {
+            let entity_type = &**self.name();
+            tracing::warn!(
+                entity_type,
+                handler,
+                ?limit,
+                suppressed,
+                "cancelled a handler that blocks its entity; give what it awaits a timeout, or \
+                 raise `{setting}`"
+            );
+        }
+    }
+
     fn log_command(
         &self,
         key: &str,
@@ -88,10 +108,10 @@ impl HostedType {
     ) {
         tracing::trace!(
             target: TARGET,
-            entity_type = &*self.name,
+            entity_type = &**self.name(),
             key,
             kind,
-            handler = catch_panic(|| (self.entity_type.handler_name)(command)).ok().flatten(),
+            handler = self.registered.handler_name(command),
             request_id,
             outcome,
             "an entity has received a command"

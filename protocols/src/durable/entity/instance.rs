@@ -11,25 +11,22 @@ use greenroom::codec::{self, CodecError, Stored, StoredExt};
 use tracing::Span;
 
 use super::context::{EntityContext, Scope};
-use super::definition::{AttemptFuture, DurableEntity, EncodedOutcome, NoEvents, Output};
-use crate::durable::attempt::{Task, TaskKind};
+use super::definition::{DurableEntity, EncodedOutcome, NoEvents, Output};
+use crate::durable::attempt::{AttemptFuture, Task, TaskKind};
 use crate::durable::capability::Capability;
+use crate::durable::runtime::registered::CommandCodec;
 
 /// Creates the instance for the text of a key, with the default state.
 pub(crate) type Factory = dyn Fn(&str) -> Result<Box<dyn AnyInstance>, CodecError> + Send + Sync;
 
-/// Converts a reply to the current version, given its command.
-pub(crate) type MigrateReply = fn(&[u8], Bytes) -> Result<Bytes, CodecError>;
+/// Returns whether a command, which is the second argument, [repeats](codec::is_repeat) a stored one.
+pub(crate) type IsRepeat = fn(&[u8], &[u8]) -> Result<bool, CodecError>;
 
 /// The functions of an entity type that its host needs. They run user code and can panic.
 pub(crate) struct EntityType {
     pub(crate) factory: Box<Factory>,
-    /// Returns whether a command, which is the second argument, [repeats](codec::is_repeat) a
-    /// stored one.
-    pub(crate) is_repeat: fn(&[u8], &[u8]) -> Result<bool, CodecError>,
-    /// Returns the name of the handler of a command, or `None` if that cannot be decoded.
-    pub(crate) handler_name: fn(&[u8]) -> Option<&'static str>,
-    pub(crate) migrate_reply: MigrateReply,
+    pub(crate) is_repeat: IsRepeat,
+    pub(crate) commands: CommandCodec,
     pub(crate) task_kinds: Vec<TaskKind>,
     pub(crate) capabilities: BTreeSet<Capability>,
 }
@@ -84,10 +81,12 @@ pub(crate) fn erase<E: DurableEntity>(
     EntityType {
         factory,
         is_repeat,
-        migrate_reply: migrate_reply::<E>,
+        commands: CommandCodec {
+            handler_name: |command| Some(E::describe(&decode_command::<E>(command).ok()?)),
+            migrate_reply: migrate_reply::<E>,
+        },
         task_kinds: E::task_kinds(),
         capabilities: capabilities(E::HANDLERS, &E::task_kinds()),
-        handler_name: |command| Some(E::describe(&decode_command::<E>(command).ok()?)),
     }
 }
 

@@ -9,17 +9,17 @@ use super::activation::Origin;
 use super::actor::{EntityActor, accept};
 use super::definition::Output;
 use crate::durable::attempt::TaskError;
-use crate::durable::delivery::inbox::Sender;
 use crate::durable::shard::commit::Commit;
 use crate::durable::store::records::{Address, Body, EntityKeys, ShardKey, StepReply};
 use crate::durable::store::task_records::StoredTask;
 use crate::durable::wire::{AttemptEnd, Message, Refusal, Sequel, not_owned};
+use crate::durable::workers::inbox::SenderId;
 
 impl EntityActor {
     /// Stores the end of an attempt, unless that has been done or the task was cancelled.
     pub(super) async fn on_attempt_end(&mut self, end: &AttemptEnd) -> Result<(), Refusal> {
         self.enter().await?;
-        if end.owner != self.ownership.owner {
+        if end.owner != self.shard.ownership.owner {
             return Err(not_owned());
         }
         let (name, position) = (&*end.task.summary.name, end.task.summary.position);
@@ -38,7 +38,7 @@ impl EntityActor {
                 .take(name, position),
             None => {
                 let key = EntityKeys(&self.key).task(name, position);
-                self.host.get(self.ownership, key).await?.is_some()
+                self.shard.get(key).await?.is_some()
             }
         };
         let stored = match &end.sequel {
@@ -68,13 +68,13 @@ impl EntityActor {
         result: &Result<Bytes, TaskError>,
     ) -> Result<(), Refusal> {
         let consume = |this: &Self, commit: &mut Commit| {
-            this.host.end_task(commit, this.ownership, task, result);
+            this.shard.context().end_task(commit, task, result);
             Ok(())
         };
-        let Some(mut body) = task.outcome(&self.host.name, result.clone()) else {
+        let Some(mut body) = task.outcome(self.host.name(), result.clone()) else {
             return self.commit_records(consume);
         };
-        let limit = self.host.config.attempt_timeout;
+        let limit = self.host.config().attempt_timeout;
         if self.activation.is_some() && self.try_outcome(&body, limit, consume).await? {
             return Ok(());
         }
@@ -85,11 +85,11 @@ impl EntityActor {
     /// Adds `command` to the result in `body`, so that a later release can migrate it, if that fits
     /// into a commit with `used` bytes.
     fn make_migratable(&self, body: &mut Body, command: &Bytes, used: usize) {
-        if used + body.size() + command.len() <= self.host.max_task_size()
+        if used + body.size() + command.len() <= self.host.engine.settings.max_task_size()
             && let Some(Ok(reply)) = body.outcome.as_mut().map(|it| &mut it.result)
         {
             let whole = StepReply {
-                entity_type: self.host.name.to_string(),
+                entity_type: self.host.name().to_string(),
                 command: command.clone(),
                 reply: reply.clone(),
             };
@@ -123,8 +123,9 @@ impl EntityActor {
         consume: impl FnOnce(&Self, &mut Commit) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
         self.commit_records(|this, commit| {
-            this.host
-                .enqueue_outcome(commit, this.ownership, &this.key, body);
+            this.shard
+                .context()
+                .enqueue_outcome(commit, &this.key, body);
             consume(this, commit)
         })
     }
@@ -136,14 +137,14 @@ impl EntityActor {
         timeout: Duration,
     ) -> Result<(), Refusal> {
         let (key, body) = (ShardKey::Queue(entry.position).encode(), &*entry.body);
-        if self.host.get(self.ownership, key.clone()).await?.is_none() {
+        if self.shard.get(key.clone()).await?.is_none() {
             return Ok(());
         }
         let finish = |this: &Self, commit: &mut Commit, output: &Output| {
-            let to = Address::entity(&this.host.name, &this.key);
+            let to = Address::entity(this.host.name(), &this.key);
             commit.delete(key);
             commit.remove_timer(
-                this.ownership.shard,
+                this.shard.number(),
                 Arc::clone(&this.key),
                 to,
                 entry.position,
@@ -160,7 +161,7 @@ impl EntityActor {
     pub(super) fn answer(
         &self,
         commit: &mut Commit,
-        sender: Sender<'_>,
+        sender: SenderId<'_>,
         message: &Body,
         output: Option<&Output>,
     ) -> Result<(), Refusal> {
@@ -175,13 +176,18 @@ impl EntityActor {
                 rejection: Some(reason),
                 ..
             }) => Err(TaskError::Refused(reason.clone())),
-            Some(output) => self.host.limit_result(callback, Ok(output.reply.clone())),
+            Some(output) => self
+                .host
+                .engine
+                .settings
+                .limit_result(callback, Ok(output.reply.clone())),
         };
         let mut body = callback.body(result, None, self.host.tracer().current());
         self.make_migratable(&mut body, &message.payload, commit.size);
         let to = Address::entity(&sender.entity_type.into(), &sender.key.into());
-        self.host
-            .enqueue_reply(commit, self.ownership, Arc::clone(&self.key), to, body);
+        self.shard
+            .context()
+            .enqueue_message(commit, Arc::clone(&self.key), to, body);
         Ok(())
     }
 }

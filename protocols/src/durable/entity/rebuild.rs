@@ -14,13 +14,13 @@ use tokio::time::sleep;
 use super::activation::{Activation, Loaded, PAGE_LEN, SnapshotCommits, run_user_code};
 use super::actor::EntityActor;
 use super::instance::AnyInstance;
-use crate::durable::runtime::hosted_type::HostedType;
+use crate::durable::handle::OwnedShard;
 use crate::durable::shard::commit::Commit;
-use crate::durable::shard::state::{AwaitedWrite, Ownership};
-use crate::durable::shard::writes::RETRY_DELAYS;
+use crate::durable::shard::state::AwaitedWrite;
 use crate::durable::store::Page;
 use crate::durable::store::records::{EntityKeys, StateKey, StoredSnapshot, decode, successor};
 use crate::durable::wire::Refusal;
+use crate::durable::workers::waiting::RETRY_DELAYS;
 use crate::host::Retry;
 
 /// How often a page is read again, so that a brief outage does not restart a long replay.
@@ -48,7 +48,7 @@ impl EntityActor {
         if let Some(failed) = &self.failed_rebuild {
             return Err(failed.0.clone());
         }
-        let version = match Activation::load(&self.host, self.ownership, &self.key).await? {
+        let version = match Activation::load(&self.host, &self.shard, &self.key).await? {
             Loaded::Ready(activation) => return Ok(activation),
             Loaded::Unmigrated { version } => version,
         };
@@ -58,7 +58,8 @@ impl EntityActor {
                     "entity {}/{}: the snapshot has no migration from version {version}, and the \
                      state cannot be rebuilt ({reason}); convert it in `migrate_state`, or run the \
                      release that wrote it",
-                    self.host.name, self.key
+                    self.host.name(),
+                    self.key
                 ));
                 self.failed_rebuild = Some(Box::new(FailedRebuild(refusal.clone())));
                 Err(refusal)
@@ -72,11 +73,11 @@ impl EntityActor {
     pub(super) async fn rebuild(&mut self) -> Result<Box<Activation>, Refusal> {
         let (host, key) = (&*self.host, &*self.key);
         let keys = EntityKeys(key);
-        let instance = run_user_code(|| (host.entity_type.factory)(key))?;
+        let instance = run_user_code(|| (host.factory)(key))?;
         if !instance.has_events() {
             return Err(Refusal::failed("its type has no events"));
         }
-        let outline = host.read_outline(self.ownership, keys, instance).await?;
+        let outline = read_outline(&self.shard, keys, instance).await?;
         let mut activation = outline.activation;
         let marks = activation.marks;
         // A pending trim counts too: it can run while the snapshot is being replaced.
@@ -89,8 +90,8 @@ impl EntityActor {
         let events = keys.events(marks.deleted + 1..u64::MAX);
         let mut replay = |record: StateKey<'_>, value: &[u8]| {
             let replayed = activation.revision - marks.deleted;
-            if replayed.is_multiple_of(PAGE_LEN) && host.admit_warning("rebuild").is_some() {
-                let entity_type = &*host.name;
+            if replayed.is_multiple_of(PAGE_LEN) && host.engine.admit_warning("rebuild").is_some() {
+                let entity_type = &**host.name();
                 tracing::info!(
                     entity_type,
                     key,
@@ -100,8 +101,7 @@ impl EntityActor {
             }
             activation.restore(record, value).map(drop)
         };
-        host.visit(self.ownership, keys, events, &mut replay)
-            .await?;
+        visit(&self.shard, keys, events, &mut replay).await?;
         if outline.snapshot > Some(activation.revision) {
             return Err(activation.missing_event().into());
         }
@@ -125,76 +125,68 @@ impl EntityActor {
             false => parts.push(last),
         }
         for commit in std::iter::once(first).chain(parts) {
-            let sequence = self.host.add_to_write(self.ownership, commit)?;
+            let sequence = self.shard.add_to_write(commit)?;
             self.last_write = AwaitedWrite::Sequence(sequence);
         }
         Ok(())
     }
 }
 
-impl HostedType {
-    pub(super) async fn read_outline(
-        &self,
-        ownership: Ownership,
-        keys: EntityKeys<'_>,
-        instance: Box<dyn AnyInstance>,
-    ) -> Result<Outline, Refusal> {
-        let mut outline = Outline {
-            activation: Activation::new(instance),
-            snapshot: None,
-            has_skip: false,
-        };
-        let mut add = |record: StateKey<'_>, value: &[u8]| {
-            match record {
-                StateKey::Snapshot => {
-                    let revision = decode::<StoredSnapshot<'_>>(value).map(|it| it.revision);
-                    outline.snapshot = Some(revision.unwrap_or(outline.activation.revision + 1));
-                }
-                StateKey::Skip => outline.has_skip = true,
-                _ => _ = outline.activation.restore(record, value)?,
+pub(super) async fn read_outline(
+    shard: &OwnedShard,
+    keys: EntityKeys<'_>,
+    instance: Box<dyn AnyInstance>,
+) -> Result<Outline, Refusal> {
+    let mut outline = Outline {
+        activation: Activation::new(instance),
+        snapshot: None,
+        has_skip: false,
+    };
+    let mut add = |record: StateKey<'_>, value: &[u8]| {
+        match record {
+            StateKey::Snapshot => {
+                let revision = decode::<StoredSnapshot<'_>>(value).map(|it| it.revision);
+                outline.snapshot = Some(revision.unwrap_or(outline.activation.revision + 1));
             }
-            Ok(())
-        };
-        let range = keys.state().start..keys.event(0);
-        self.visit(ownership, keys, range, &mut add).await?;
-        Ok(outline)
-    }
+            StateKey::Skip => outline.has_skip = true,
+            _ => _ = outline.activation.restore(record, value)?,
+        }
+        Ok(())
+    };
+    let range = keys.state().start..keys.event(0);
+    visit(shard, keys, range, &mut add).await?;
+    Ok(outline)
+}
 
-    /// Passes the records of the entity `keys` in `range` to `visitor`. One page is in memory at a
-    /// time, and other tasks run while the next one is read.
-    pub(super) async fn visit(
-        &self,
-        ownership: Ownership,
-        keys: EntityKeys<'_>,
-        mut range: Range<Vec<u8>>,
-        visitor: &mut Visitor<'_>,
-    ) -> Result<(), Refusal> {
-        loop {
-            let page = self.scan_with_retries(ownership, &range).await?;
-            for (record, value) in &page.records {
-                run_user_code(|| visitor(keys.decode(record)?, value))?;
-            }
-            match page.records.last() {
-                Some((last, _)) if page.has_more => range.start = successor(last),
-                _ => return Ok(()),
-            }
+/// Passes the records of the entity `keys` in `range` to `visitor`. One page is in memory at a
+/// time, and other tasks run while the next one is read.
+pub(super) async fn visit(
+    shard: &OwnedShard,
+    keys: EntityKeys<'_>,
+    mut range: Range<Vec<u8>>,
+    visitor: &mut Visitor<'_>,
+) -> Result<(), Refusal> {
+    loop {
+        let page = scan_with_retries(shard, &range).await?;
+        for (record, value) in &page.records {
+            run_user_code(|| visitor(keys.decode(record)?, value))?;
+        }
+        match page.records.last() {
+            Some((last, _)) if page.has_more => range.start = successor(last),
+            _ => return Ok(()),
         }
     }
+}
 
-    async fn scan_with_retries(
-        &self,
-        ownership: Ownership,
-        range: &Range<Vec<u8>>,
-    ) -> Result<Page, Refusal> {
-        let scan = || self.scan(ownership, range.clone(), PAGE_LEN as usize);
-        let mut retry = Retry::new(RETRY_DELAYS, self.runtime.system());
-        for _ in 0..MAX_REREADS {
-            if let Ok(page) = scan().await {
-                return Ok(page);
-            }
-            self.check_owned(ownership)?;
-            sleep(retry.next_delay()).await;
+async fn scan_with_retries(shard: &OwnedShard, range: &Range<Vec<u8>>) -> Result<Page, Refusal> {
+    let scan = || shard.scan(range.clone(), PAGE_LEN as usize);
+    let mut retry = Retry::new(RETRY_DELAYS, &shard.engine.node.system);
+    for _ in 0..MAX_REREADS {
+        if let Ok(page) = scan().await {
+            return Ok(page);
         }
-        scan().await
+        shard.check_owned()?;
+        sleep(retry.next_delay()).await;
     }
+    scan().await
 }

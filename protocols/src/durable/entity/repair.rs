@@ -2,6 +2,7 @@
 
 use std::mem::take;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use greenroom::codec::CodecError;
 use tracing::Span;
@@ -9,14 +10,17 @@ use tracing::Span;
 use super::activation::{Activation, Origin, run_user_code};
 use super::actor::EntityActor;
 use super::context::Scope;
-use super::definition::AttemptFuture;
 use super::instance::{AnyInstance, Handler};
-use crate::durable::attempt::Task;
+use super::rebuild::{read_outline, visit};
+use crate::durable::attempt::{AttemptFuture, Task, TaskError};
 use crate::durable::delivery::dispatcher::Continuation;
-use crate::durable::runtime::hosted_type::HostedType;
+use crate::durable::handle::OwnedShard;
 use crate::durable::shard::commit::Commit;
-use crate::durable::shard::state::{AwaitedWrite, Ownership};
-use crate::durable::store::records::{EntityKeys, ShardKey, StateKey, StoredParked, decode};
+use crate::durable::shard::state::AwaitedWrite;
+use crate::durable::store::records::{
+    Body, Destination, EntityKeys, Position, Queued, ShardKey, StateKey, StoredParked, decode,
+    encode,
+};
 use crate::durable::wire::{ParkedRequest, Refusal, Repair, Resolution, Updates};
 
 impl EntityActor {
@@ -48,7 +52,7 @@ impl EntityActor {
         }
         self.activation = Some(rebuilt);
         self.flush().await?;
-        let (entity_type, key) = (&*self.host.name, &*self.key);
+        let (entity_type, key) = (&**self.host.name(), &*self.key);
         tracing::info!(
             entity_type,
             key,
@@ -59,7 +63,7 @@ impl EntityActor {
     }
 
     async fn on_delete(&mut self, last_deletion: u64, is_forced: bool) -> Result<(), Refusal> {
-        let mut stateless = self.host.load_stateless(self.ownership, &self.key).await?;
+        let mut stateless = load_stateless(&self.shard, &self.key).await?;
         if stateless.marks.deleted > last_deletion {
             return Ok(());
         }
@@ -85,7 +89,7 @@ impl EntityActor {
             result => result?,
         }
         self.flush().await?;
-        let (entity_type, key) = (&*self.host.name, &*self.key);
+        let (entity_type, key) = (&**self.host.name(), &*self.key);
         tracing::warn!(
             entity_type,
             key,
@@ -112,10 +116,8 @@ impl EntityActor {
     /// Commits the changes in the scope of `activation` as if a handler had made them.
     async fn commit_scope(&mut self, activation: &mut Activation) -> Result<(), Refusal> {
         let scope = activation.instance.scope();
-        scope.now = self.host.wall_time();
-        let read = scope
-            .read_cancelled(&self.host, self.ownership, &self.key)
-            .await;
+        scope.now = self.host.engine.wall_time();
+        let read = scope.read_cancelled(&self.shard, &self.key).await;
         let origin = Origin::Call { request_id: None };
         let committed = read.and_then(|()| self.commit(activation, origin, |_, _| Ok(())));
         activation.discard_changes();
@@ -132,7 +134,7 @@ impl EntityActor {
     ) -> Result<bool, Refusal> {
         self.enter().await?;
         let key = ShardKey::Parked(position).encode();
-        let parked = self.host.get(self.ownership, key.clone()).await?;
+        let parked = self.shard.get(key.clone()).await?;
         let parked = parked.as_deref().map(decode::<StoredParked>).transpose()?;
         let Some(parked) = parked.filter(|parked| parked.sender == self.key) else {
             return Ok(false);
@@ -141,7 +143,7 @@ impl EntityActor {
         commit.delete(key);
         let mut continuation = Continuation::Retry;
         if resolution == Resolution::Discard {
-            let discarded = (self.host).discard(self.ownership, position, &parked, &mut commit);
+            let discarded = discard(&self.shard, position, &parked, &mut commit);
             continuation = discarded.await?;
             // A timer that is parked is the one with its name, because replacing it unparks it.
             if let Some(name) = &parked.timer {
@@ -149,40 +151,87 @@ impl EntityActor {
                 self.activation = None;
             }
         }
-        let sequence = self
-            .host
-            .unpark(self.ownership, commit, position, parked, continuation)?;
+
+        let now = self.host.engine.now();
+        let ownership = self.shard.ownership;
+        let sequence = self.host.engine.update(|engine| {
+            engine.unpark(now, ownership, commit, position, parked, continuation)
+        })?;
         self.last_write = AwaitedWrite::Sequence(sequence);
         Ok(true)
     }
 }
 
-impl HostedType {
-    /// Reads all of the entity `key` but its state. It runs no user code.
-    async fn load_stateless(
-        &self,
-        ownership: Ownership,
-        key: &str,
-    ) -> Result<Box<Activation>, Refusal> {
-        let keys = EntityKeys(key);
-        let instance = Box::<Stateless>::default();
-        let outline = self.read_outline(ownership, keys, instance).await?;
-        let mut activation = outline.activation;
-        let mut has_events = outline.has_skip;
-        activation.revision = outline.snapshot.unwrap_or(activation.revision);
-        let events = keys.events(activation.revision + 1..u64::MAX);
-        let mut count = |record: StateKey<'_>, _: &[u8]| {
-            if let StateKey::Event(number) = record {
-                activation.revision = number;
-                has_events = true;
-            }
-            Ok(())
-        };
-        self.visit(ownership, keys, events, &mut count).await?;
-        let scope = take(activation.instance.scope());
-        activation.instance = Box::new(Stateless { scope, has_events });
-        Ok(activation)
+/// Adds what discards a parked message to `commit`.
+///
+/// An earlier attempt may still be on its way. So an entity is sent an empty message in its
+/// place, after which it takes that attempt for a repeat.
+async fn discard(
+    shard: &OwnedShard,
+    position: Position,
+    parked: &StoredParked,
+    commit: &mut Commit,
+) -> Result<Continuation, Refusal> {
+    let key = ShardKey::Queue(position).encode();
+    let sharding = &shard.engine.node.sharding;
+    let is_hosted = match &parked.to.destination {
+        Destination::Entities(name) => sharding.has_owner(name, &parked.to.key),
+        Destination::Sagas(_) | Destination::Cleanup => false,
+    };
+    let entry = shard.get(key.clone()).await?;
+    let mut entry = entry.as_deref().map(decode::<Queued>).transpose()?;
+    match &mut entry {
+        // A timer's entity knows that it is cancelled.
+        Some(Queued::Message { body, .. })
+            if is_hosted && !position.is_timer() && !body.is_discarded() =>
+        {
+            let callback = body.callback.clone();
+            *body = Arc::new(Body {
+                callback,
+                ..Body::default()
+            });
+        }
+        Some(Queued::Message { body, .. }) => {
+            let error = TaskError::Cancelled { may_have_run: true };
+            shard
+                .context()
+                .enqueue_error(commit, &parked.sender, body, error);
+            entry = None;
+        }
+        _ => entry = None,
     }
+    Ok(match entry {
+        Some(entry) => {
+            commit.put(key, encode(&entry));
+            Continuation::Empty
+        }
+        None => {
+            commit.delete_message(&parked.to, position);
+            Continuation::Remove
+        }
+    })
+}
+
+/// Reads all of the entity `key` but its state. It runs no user code.
+async fn load_stateless(shard: &OwnedShard, key: &str) -> Result<Box<Activation>, Refusal> {
+    let keys = EntityKeys(key);
+    let instance = Box::<Stateless>::default();
+    let outline = read_outline(shard, keys, instance).await?;
+    let mut activation = outline.activation;
+    let mut has_events = outline.has_skip;
+    activation.revision = outline.snapshot.unwrap_or(activation.revision);
+    let events = keys.events(activation.revision + 1..u64::MAX);
+    let mut count = |record: StateKey<'_>, _: &[u8]| {
+        if let StateKey::Event(number) = record {
+            activation.revision = number;
+            has_events = true;
+        }
+        Ok(())
+    };
+    visit(shard, keys, events, &mut count).await?;
+    let scope = take(activation.instance.scope());
+    activation.instance = Box::new(Stateless { scope, has_events });
+    Ok(activation)
 }
 
 /// Stands in for an entity that is being deleted, because even its key or its factory may fail.

@@ -3,16 +3,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::future::try_join_all;
 use smallvec::SmallVec;
 use smol_str::SmolStr;
 
 use super::context::Scope;
 use super::pending_tasks::MovedTasks;
-use crate::durable::runtime::hosted_type::HostedType;
+use crate::durable::engine::Counter;
+use crate::durable::handle::OwnedShard;
 use crate::durable::shard::commit::Commit;
-use crate::durable::shard::state::Ownership;
-use crate::durable::store::task_records::StoredTask;
+use crate::durable::store::records::{EntityKeys, Position, decode};
+use crate::durable::store::task_records::{StoredTask, TaskSummary};
+use crate::durable::task::commits::Progress;
 use crate::durable::wire::Refusal;
 
 /// The most cancelled tasks that are read at once, which bounds the memory of their arguments.
@@ -32,8 +35,7 @@ impl Scope {
     /// Reads the committed tasks that the command has cancelled or replaced.
     pub(super) async fn read_cancelled(
         &mut self,
-        host: &HostedType,
-        ownership: Ownership,
+        shard: &OwnedShard,
         entity: &str,
     ) -> Result<(), Refusal> {
         let Some(changes) = &mut self.changes.get_mut().task_changes else {
@@ -46,7 +48,7 @@ impl Scope {
         for part in cancelled.chunks(READ_LEN) {
             let reads = part
                 .iter()
-                .map(|(name, at)| host.read_task(ownership, entity, name, *at));
+                .map(|(name, at)| read_task(shard, entity, name, *at));
             changes
                 .cancelled
                 .extend(try_join_all(reads.collect::<Vec<_>>()).await?);
@@ -57,8 +59,7 @@ impl Scope {
     /// Adds the records for the changed tasks to `commit`.
     pub(super) fn prepare_tasks(
         &mut self,
-        host: &HostedType,
-        ownership: Ownership,
+        shard: &OwnedShard,
         entity: &Arc<str>,
         commit: &mut Commit,
     ) -> Result<MovedTasks, Refusal> {
@@ -67,8 +68,8 @@ impl Scope {
         };
         let before = self.pending_tasks.len();
         let count = before - changes.cancelled.len() + changes.names.values().flatten().count();
-        if count > host.config.max_tasks.max(before) {
-            host.state.lock().counters.refusals += 1;
+        if count > shard.engine.config().max_tasks.max(before) {
+            shard.engine.update(|engine| engine.count(Counter::Refusal));
             return Err(Refusal::Overloaded(format!(
                 "the entity would have {count} tasks; use more entities, or raise `max_tasks`"
             )));
@@ -76,24 +77,28 @@ impl Scope {
         let mut positions = SmallVec::<[_; 1]>::new();
         for (index, mut task) in changes.started.into_iter().enumerate() {
             let size = task.payload.len() + task.callback.as_ref().map_or(0, |it| it.command.len());
-            if size > host.max_task_size() {
+            if size > shard.settings().max_task_size() {
                 return Err(Refusal::failed(format_args!(
                     "the task {:?} takes {size} bytes, but the limit is {}; pass less",
                     task.summary.name,
-                    host.max_task_size()
+                    shard.settings().max_task_size()
                 )));
             }
             task.summary.entity = Arc::clone(entity);
-            task.summary.position.id = host.next_id(ownership);
+            task.summary.position.id = shard.next_id();
             positions.push(task.summary.position);
             match changes.names[&*task.summary.name] == Some(index) {
                 true => commit.put_task(Arc::new(task)),
-                false => host.add_cancellation(commit, ownership, &task, false),
+                false => shard
+                    .context()
+                    .cancel_task(commit, &task, Progress::NotStarted),
             }
         }
         for task in &changes.cancelled {
             let mut largest = Commit::default();
-            host.add_cancellation(&mut largest, ownership, task, true);
+            shard
+                .context()
+                .cancel_task(&mut largest, task, Progress::MayHaveRun);
             commit.size += largest.size;
         }
         commit.cancelled_tasks = changes.cancelled;
@@ -102,4 +107,23 @@ impl Scope {
             .map(|(name, index)| (name, index.map(|it| positions[it])))
             .collect())
     }
+}
+
+/// Reads the pending task `name` of `entity`, without its arguments.
+async fn read_task(
+    shard: &OwnedShard,
+    entity: &str,
+    name: &str,
+    position: Position,
+) -> Result<StoredTask, Refusal> {
+    let missing = || Refusal::failed(format_args!("the task {name:?} is missing from the store"));
+
+    let summary = shard.get(EntityKeys(entity).task(name, position)).await?;
+    let summary: TaskSummary = decode(&summary.ok_or_else(missing)?)?;
+
+    let task = shard.get(summary.queue_key().encode()).await?;
+    Ok(StoredTask {
+        payload: Bytes::new(),
+        ..decode(&task.ok_or_else(missing)?)?
+    })
 }

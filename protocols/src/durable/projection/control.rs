@@ -11,11 +11,12 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use greenroom::codec::CodecError;
 use serde::{Deserialize, Serialize};
 
-use crate::durable::client::calls::{DurableEntities, Target};
+use crate::durable::client::calls::DurableEntities;
 use crate::durable::entity::definition::DurableEntity;
 use crate::durable::entity::keys::key_text;
 use crate::durable::error::CommandError;
 use crate::durable::runtime::EntityRuntime;
+use crate::durable::runtime::resend::Target;
 use crate::durable::schedule::unix_millis;
 use crate::durable::shard::feed::Feed;
 use crate::durable::shard::queue::PROJECTION_KEY_PREFIX;
@@ -23,6 +24,7 @@ use crate::durable::shard::tail::feed_entries;
 use crate::durable::store::Scan;
 use crate::durable::store::records::{ShardKey, StoredCursor, decode, decode_feed_row, feed_from};
 use crate::durable::wire::{Control, ProjectionRequest, Request};
+use crate::statistics::{Sample, Statistics};
 
 /// How long a request to a shard is resent. A pause must outlast a handler's default timeout.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(35);
@@ -167,6 +169,14 @@ impl<E: DurableEntity> ProjectionRef<E> {
     }
 }
 
+impl<E: DurableEntity> Statistics for ProjectionRef<E> {
+    const KIND: &'static str = "projections";
+
+    async fn samples(&self) -> Option<Vec<Sample>> {
+        self.runtime.projection_samples(E::NAME, &self.name)
+    }
+}
+
 /// What the store has about the projections of one shard.
 struct Progress {
     shard: u32,
@@ -229,8 +239,11 @@ impl EntityRuntime {
             let shards = self.read_progress(entity_type).await?;
             let cursors = shards.iter().filter_map(|it| it.cursors.get(name));
             // The cursors of a projection that has just started are not stored yet.
-            let host = self.host(entity_type);
-            let is_new = host.is_some_and(|it| it.state.lock().projections.is_running(name));
+            let is_new = self.registered(entity_type).is_some_and(|registered| {
+                registered
+                    .engine
+                    .read(|engine| engine.runs_projection(name))
+            });
             let generation = cursors
                 .map(|it| it.generation)
                 .max()
@@ -302,6 +315,12 @@ impl EntityRuntime {
         })
     }
 
+    fn projection_samples(&self, entity_type: &str, name: &str) -> Option<Vec<Sample>> {
+        let engine = &self.registered(entity_type)?.engine;
+        let now = engine.wall_time();
+        engine.read(|engine| engine.projection_samples(now, name))
+    }
+
     /// Returns the shards that have been written.
     async fn read_progress(&self, entity_type: &str) -> Result<Vec<Progress>, CommandError> {
         let scan = |shard| Scan {
@@ -313,7 +332,9 @@ impl EntityRuntime {
         };
         let scans = (0..self.sharding().shard_count()).map(scan).collect();
         let mut shards = Vec::new();
-        for (shard, records) in (0..).zip(self.read_all(entity_type, scans, usize::MAX).await?) {
+        for (shard, records) in
+            (0..).zip(self.node().read_all(entity_type, scans, usize::MAX).await?)
+        {
             if records.is_empty() {
                 continue;
             }
@@ -363,7 +384,7 @@ impl EntityRuntime {
             for name in names {
                 let offset = |it: &Progress| it.cursors.get(&name).map_or(0, |it| it.offset);
                 let scans = shards.iter().map(|it| rows(it, offset(it))).collect();
-                let next_rows = self.read_all(entity_type, scans, 1).await?;
+                let next_rows = self.node().read_all(entity_type, scans, 1).await?;
                 let mut status = ProjectionStatus {
                     entity_type: entity_type.to_owned(),
                     name: name.clone(),

@@ -15,14 +15,21 @@ use super::control::ProjectionRef;
 use super::outbox::{Outbox, SendHandler};
 #[cfg(feature = "postgres")]
 use super::postgres::{Database, ProjectionTransaction};
+use super::projector::Projector;
+use crate::durable::cursor::rounds::RoundConfig;
 use crate::durable::entity::definition::{DurableEntity, NoEvents};
 use crate::durable::runtime::EntityRuntime;
 use crate::durable::schedule::system_time;
 use crate::durable::shard::feed::{Content, Item};
+use crate::durable::wire::Request;
 #[cfg(feature = "postgres")]
 use crate::postgres_client::Postgres;
 
 const MAX_NAME_LEN: usize = 64;
+
+/// The most shards in one transaction.
+#[cfg(feature = "postgres")]
+const SHARDS_PER_TRANSACTION: usize = 64;
 
 /// Decodes an item and starts its handler, which also gets a `T`.
 pub(super) type Handler<T> =
@@ -244,6 +251,21 @@ impl<E: DurableEntity> Projection<E> {
 }
 
 impl Definition {
+    fn round_config(&self) -> RoundConfig {
+        RoundConfig {
+            concurrency: self.concurrency,
+            batch_size: self.batch_size,
+            shards_per_round: match self.mode {
+                Mode::AtLeastOnce(_) | Mode::ToEntities(_) => 1,
+                #[cfg(feature = "postgres")]
+                Mode::ExactlyOnce(_) => SHARDS_PER_TRANSACTION,
+            },
+            backoff: self.backoff.clone(),
+            starts_at_oldest: self.starts_at_oldest,
+            can_repeat_items: matches!(self.mode, Mode::AtLeastOnce(_)),
+        }
+    }
+
     fn problem(&self) -> Option<&'static str> {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
         if !(1..=MAX_NAME_LEN).contains(&self.name.len()) || !self.name.chars().all(is_allowed) {
@@ -291,17 +313,34 @@ impl EntityRuntime {
         definition: Definition,
     ) -> Result<(), &'static str> {
         definition.problem().map_or(Ok(()), Err)?;
-        let hosted = self
-            .host(entity_type)
-            .zip(self.hosted_entities(entity_type));
-        let (host, entities) = hosted.ok_or("start the entities on this node first")?;
-        if !host.add_projection(&definition) {
+
+        let actors = self.router().actors::<Request>(entity_type);
+        let hosted = self.registered(entity_type).zip(actors);
+        let (registered, actors) = hosted.ok_or("start the entities on this node first")?;
+
+        let name = &definition.name;
+        let config = definition.round_config();
+        let senders = match definition.mode {
+            Mode::ToEntities(_) => self.shard_keys(name).map(Arc::from).collect(),
+            Mode::AtLeastOnce(_) => Vec::new(),
+            #[cfg(feature = "postgres")]
+            Mode::ExactlyOnce(_) => Vec::new(),
+        };
+        let engine = &registered.engine;
+        let now = engine.now();
+        if !engine.update(|engine| engine.add_projection(now, name, config, senders)) {
             return Err("this node already runs it");
         }
+        registered.set_has_projections();
+
         let definition = Arc::new(definition);
         for partition in 0..self.partitions().count() {
-            let task = Arc::clone(&host).run_projection(Arc::clone(&definition), partition);
-            self.spawn_task(&entities, Box::pin(task));
+            let projector = Projector {
+                engine: Arc::clone(engine),
+                definition: Arc::clone(&definition),
+                partition,
+            };
+            self.spawn_worker(&actors, Box::pin(projector.run()));
         }
         Ok(())
     }

@@ -16,21 +16,18 @@ use greenroom::codec::CodecError;
 use greenroom::panic::catch_panic;
 use parking_lot::Mutex;
 
-use super::cursor::store;
-use super::definition::Definition;
-use super::runner::Part;
+use super::projector::Projector;
+use crate::durable::cursor::rounds::Part;
+use crate::durable::engine::undelivered;
 use crate::durable::entity::context::{Changes, Outgoing};
 use crate::durable::entity::definition::DurableEntity;
-use crate::durable::runtime::hosted_type::{HostedType, State};
+use crate::durable::handle::OwnedShard;
 use crate::durable::shard::commit::Commit;
 use crate::durable::shard::feed::{Content, Item};
-use crate::durable::shard::queue::{Route, is_projection, projection_of};
-use crate::durable::shard::state::{Ownership, Shard};
+use crate::durable::shard::queue::projection_of;
 use crate::durable::store::Scan;
 use crate::durable::store::provenance::ImportedCursor;
-use crate::durable::store::records::{
-    Position, Queued, ShardKey, StoredCursor, decode, encode, successor,
-};
+use crate::durable::store::records::{Queued, ShardKey, StoredCursor, decode, encode, successor};
 use crate::durable::wire::Refusal;
 
 /// The bytes of a commit that are left for the cursor.
@@ -66,103 +63,77 @@ impl fmt::Debug for Outbox {
     }
 }
 
-impl HostedType {
-    /// Wakes the projections if the sender of `route` has no further messages.
-    pub(crate) fn on_projection_delivered(&self, state: &State, route: &Route) {
-        if !state.dispatcher.has_sender(&route.sender) {
-            self.wakers(route.shard).projections.notify_waiters();
-        }
-    }
-
-    /// Marks the sender of `route` as failing, if it is a projection.
-    pub(crate) fn on_projection_parked(&self, state: &mut State, route: &Route, error: &str) {
-        let to = &route.to;
-        let error = format!("a message to {to} is parked: {error}; see `greenroom parked list`");
-        self.set_delivery_error(state, route, Some(error));
-    }
-
-    pub(crate) fn on_projection_unparked(&self, state: &mut State, route: &Route) {
-        if is_projection(&route.sender) && !state.dispatcher.has_parked(&route.sender) {
-            self.set_delivery_error(state, route, None);
-            self.on_projection_delivered(state, route);
-        }
-    }
-
-    fn set_delivery_error(&self, state: &mut State, route: &Route, error: Option<String>) {
-        if let Some(name) = projection_of(&route.sender)
-            && let Some(ownership) = state.shards.get(route.shard).map(Shard::ownership)
-            && let Some(cursor) = state.projections.cursor_mut(route.shard, name)
+impl Projector {
+    /// Reads the items of `part`, passes them to `handler`, and commits their messages.
+    pub(super) async fn send_part(
+        &self,
+        handler: &SendHandler,
+        part: &mut Part,
+    ) -> Result<(), Refusal> {
+        if !part.is_verified
+            && let Some(imported) = &part.imported
         {
-            cursor.stored.error = error;
-            cursor.answer_waiters();
-            let commit = store(name, &cursor.stored);
-            drop(self.push(state, ownership, commit));
+            Box::pin(self.check_imported(imported)).await?;
         }
+        part.is_verified = true;
+
+        self.load_part(part).await?;
+        self.commit_items(handler, part)
     }
 
     /// Fails while messages are undelivered that the projection has sent before an import. Their
     /// shards can be on other nodes.
-    pub(super) async fn check_imported(
-        &self,
-        definition: &Definition,
-        imported: &ImportedCursor,
-    ) -> Result<(), Refusal> {
-        let key = |generation| ShardKey::Queue([0, generation, 0].into()).encode();
+    async fn check_imported(&self, imported: &ImportedCursor) -> Result<(), Refusal> {
+        let name = &*self.definition.name;
+        let first_key = |generation| ShardKey::Queue([0, generation, 0].into()).encode();
+
         for &shard in &imported.senders {
-            let mut next = Some(key(0));
+            let mut next = Some(first_key(0));
             while let Some(start) = next.take() {
-                let scan = Scan {
-                    limit: PAGE_LEN,
-                    ..Scan::latest(shard, start..key(imported.message_generation))
-                };
+                let keys = start..first_key(imported.message_generation);
+                let scans = vec![Scan::new(shard, keys, PAGE_LEN)];
                 let pages = self
-                    .runtime
-                    .read_all(&self.name, vec![scan], PAGE_LEN)
+                    .engine
+                    .node
+                    .read_all(self.engine.name(), scans, PAGE_LEN)
                     .await;
                 let pages = pages.map_err(|error| Refusal::Unavailable(error.to_string()))?;
+
                 for (key, value) in pages.iter().flatten() {
                     if let Queued::Message { sender, .. } = decode(value)?
-                        && projection_of(&sender) == Some(&definition.name)
+                        && projection_of(&sender) == Some(name)
                     {
-                        return Err(undelivered(&definition.name));
+                        return Err(undelivered(name));
                     }
                     next = Some(successor(key));
                 }
             }
         }
+
         Ok(())
     }
 
-    /// Passes the items of `part` to `handler`, and commits their messages with the cursor.
-    pub(super) fn send_part(
-        &self,
-        definition: &Definition,
-        handler: &SendHandler,
-        part: &mut Part,
-    ) -> Result<(), Refusal> {
-        let shard = part.ownership.shard;
+    /// Commits the messages for as many items of `part` as fit, together with the cursor.
+    fn commit_items(&self, handler: &SendHandler, part: &mut Part) -> Result<(), Refusal> {
+        let name = &*self.definition.name;
+        let shard = self.shard_of(part);
         let sender = self
-            .state
-            .lock()
-            .projections
-            .sender(shard, &definition.name)
-            .cloned();
+            .engine
+            .read(|engine| engine.projection_sender(shard.number(), name));
         let sender = sender.expect("a projection into entities has a sender in each shard");
+
+        let imported_size = part
+            .imported
+            .as_ref()
+            .map_or(0, |cursor| encode(cursor).len());
+        let limit = shard.settings().max_commit_size();
+        let limit = limit.saturating_sub(CURSOR_SIZE + imported_size);
+
         let mut commit = Commit::default();
         let mut count = 0;
         let mut result = Ok(());
-        let cursor_size = CURSOR_SIZE + part.imported.as_ref().map_or(0, |it| encode(it).len());
-        let limit = self.max_commit_size().saturating_sub(cursor_size);
         for item in &part.items {
-            let messages = self.messages_of(handler, item, &sender, part);
-            let messages = messages.and_then(|it| match it.size > limit {
-                true => Err(Refusal::failed(format_args!(
-                    "the messages take {} bytes, but the store's limit is {limit}",
-                    it.size
-                ))),
-                false => Ok(it),
-            });
-            match messages {
+            match messages_of(handler, item, &shard, &sender, limit) {
                 Ok(messages) if commit.size + messages.size > limit => break,
                 Ok(messages) => commit.append(messages),
                 Err(error) => {
@@ -172,6 +143,7 @@ impl HostedType {
             }
             count += 1;
         }
+
         if !commit.messages.is_empty() {
             let cursor = StoredCursor {
                 generation: part.generation,
@@ -179,89 +151,54 @@ impl HostedType {
                 offset: part.offset + count as u64,
                 ..StoredCursor::default()
             };
-            commit.append(store(&definition.name, &cursor));
-            if !self.commit_messages(&definition.name, part, commit, cursor)? {
+            let now = self.engine.now();
+            let is_committed = self
+                .engine
+                .update(|engine| engine.commit_projected(now, name, part, commit, cursor))?;
+            if !is_committed {
                 return Ok(());
             }
         }
+
         part.handled = count;
+        // The items that did not fit are no sign of a failure.
         if result.is_ok() {
             part.items.truncate(count);
         }
         result
     }
-
-    /// Returns `false`, and commits nothing, if the projection was paused or rebuilt meanwhile.
-    fn commit_messages(
-        &self,
-        name: &str,
-        part: &Part,
-        commit: Commit,
-        stored: StoredCursor,
-    ) -> Result<bool, Refusal> {
-        let mut state = self.state.lock();
-        if !state.may_continue(name, part)? {
-            return Ok(false);
-        }
-        self.commit_locked(&mut state, part.ownership, commit, false)?;
-        // At once, so that a pause cannot store the earlier offset again.
-        if let Some(cursor) = state.projections.cursor_mut(part.ownership.shard, name) {
-            cursor.stored = stored;
-            cursor.is_delivering = true;
-        }
-        Ok(true)
-    }
-
-    fn messages_of(
-        &self,
-        handler: &SendHandler,
-        item: &Item,
-        sender: &Arc<str>,
-        part: &Part,
-    ) -> Result<Commit, Refusal> {
-        let outbox = Outbox(Mutex::default());
-        let mut commit = Commit::default();
-        if item.content == Content::Absent {
-            return Ok(commit);
-        }
-        let handled = catch_panic(|| handler(item, &outbox)).map_err(Refusal::failed)??;
-        let changes = outbox.0.into_inner();
-        changes
-            .error
-            .map_or(handled, Err)
-            .map_err(Refusal::failed)?;
-        for (to, body) in changes.messages {
-            let id = self.next_id(part.ownership);
-            let entry = Queued::Message {
-                sender: Arc::clone(sender),
-                to,
-                since: self.wall_time(),
-                body: Arc::new(body),
-            };
-            commit.enqueue_message(part.ownership.shard, Position { due: 0, id }, entry);
-        }
-        Ok(commit)
-    }
 }
 
-impl State {
-    /// Fails while the projection `name` has undelivered messages in a shard.
-    pub(super) fn check_delivered(
-        &mut self,
-        ownership: Ownership,
-        name: &str,
-    ) -> Result<(), Refusal> {
-        let shard = self.shards.get(ownership.shard);
-        let update = |it: &Shard| self.projections.update_delivery(it, name, &self.dispatcher);
-        match shard.is_some_and(update) {
-            true => Err(undelivered(name)),
-            false => Ok(()),
-        }
+/// Runs `handler` for `item`, and returns its messages from `sender` if they fit into `max_size`.
+fn messages_of(
+    handler: &SendHandler,
+    item: &Item,
+    shard: &OwnedShard,
+    sender: &Arc<str>,
+    max_size: usize,
+) -> Result<Commit, Refusal> {
+    let mut commit = Commit::default();
+    if item.content == Content::Absent {
+        return Ok(commit);
     }
-}
 
-pub(super) fn undelivered(name: &str) -> Refusal {
-    Refusal::Unavailable(format!(
-        "the projection {name:?} has undelivered messages; see `greenroom parked list`"
-    ))
+    let outbox = Outbox(Mutex::default());
+    let handled = catch_panic(|| handler(item, &outbox)).map_err(Refusal::failed)??;
+    let changes = outbox.0.into_inner();
+    if let Some(error) = changes.error.or_else(|| handled.err()) {
+        return Err(Refusal::failed(error));
+    }
+
+    for (to, body) in changes.messages {
+        let context = shard.context();
+        context.enqueue_message(&mut commit, Arc::clone(sender), to, body);
+    }
+    if commit.size > max_size {
+        return Err(Refusal::failed(format_args!(
+            "the messages take {} bytes, but the store's limit is {max_size}",
+            commit.size
+        )));
+    }
+
+    Ok(commit)
 }

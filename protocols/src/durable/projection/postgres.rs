@@ -22,8 +22,10 @@ use tokio_postgres::Client;
 use tokio_postgres::types::{ToSql, Type};
 
 use super::definition::{Definition, Handler};
-use super::runner::Part;
-use crate::durable::runtime::hosted_type::HostedType;
+use super::feed_reader::read_feed;
+use super::projector::Projector;
+use crate::durable::cursor::rounds::Part;
+use crate::durable::handle::OwnedShard;
 use crate::durable::shard::feed::Content;
 use crate::durable::store::provenance::{Origin, feed_id};
 use crate::durable::wire::Refusal;
@@ -152,13 +154,8 @@ impl Database {
         }
     }
 
-    pub(super) async fn run_round(
-        &self,
-        host: &HostedType,
-        definition: &Definition,
-        parts: &mut [Part],
-    ) {
-        let result = self.try_round(host, definition, parts).await;
+    pub(super) async fn run_round(&self, projector: &Projector, parts: &mut [Part]) {
+        let result = self.try_round(projector, parts).await;
         if !matches!(result, Ok(true)) {
             parts.iter_mut().for_each(|part| part.handled = 0);
         }
@@ -172,14 +169,10 @@ impl Database {
     }
 
     /// Returns whether the transaction has been committed.
-    async fn try_round(
-        &self,
-        host: &HostedType,
-        definition: &Definition,
-        parts: &mut [Part],
-    ) -> Result<bool, Failure> {
-        let names = [&*host.name, &*definition.name];
-        let partitions = host.partitions().count();
+    async fn try_round(&self, projector: &Projector, parts: &mut [Part]) -> Result<bool, Failure> {
+        let definition = &*projector.definition;
+        let names = [&**projector.engine.name(), &*definition.name];
+        let partitions = projector.engine.node.partitions.count();
         let mut stored = Vec::new();
         if parts.iter().any(|it| !it.is_verified) {
             let begin = self.begin(definition, partitions, names, parts);
@@ -191,10 +184,17 @@ impl Database {
         let load = async |part: &mut Part| {
             let resumed = match part.is_verified {
                 true => Ok(()),
-                false => resume(host, part, Checkpoint::of(part, &stored)).await,
+                false => {
+                    resume(
+                        &projector.shard_of(part),
+                        part,
+                        Checkpoint::of(part, &stored),
+                    )
+                    .await
+                }
             };
             part.error = match resumed {
-                Ok(()) => host.load_part(definition, part).await.err(),
+                Ok(()) => projector.load_part(part).await.err(),
                 Err(refusal) => Some(refusal),
             };
         };
@@ -216,7 +216,8 @@ impl Database {
         let mut reached = Vec::new();
         let mut has_failed = false;
         for part in parts.iter_mut().filter(|part| part.error.is_none()) {
-            host.handle_part(definition, &*self.handler, &transaction, part)
+            projector
+                .handle_part(&*self.handler, &transaction, part)
                 .await;
             has_failed = matches!(part.error, Some(Refusal::Failed(_)));
             if has_failed {
@@ -296,12 +297,16 @@ impl Database {
 }
 
 /// Sets the offset of `part` to the one in the database, provided that it belongs to this feed.
-async fn resume(host: &HostedType, part: &mut Part, checkpoint: Checkpoint) -> Result<(), Refusal> {
-    host.leased_epoch(part.ownership.shard)?;
+async fn resume(
+    shard: &OwnedShard,
+    part: &mut Part,
+    checkpoint: Checkpoint,
+) -> Result<(), Refusal> {
+    shard.check_lease()?;
     let offset = checkpoint.offset_in(part);
     let mut is_valid = checkpoint.generation <= part.generation && offset <= part.feed.end;
     if is_valid && offset > part.feed.start {
-        let last = host.read_feed(part.ownership, offset - 1..offset).await?;
+        let last = read_feed(shard, offset - 1..offset).await?;
         is_valid = last
             .iter()
             .all(|item| item.checksum() == checkpoint.checksum);

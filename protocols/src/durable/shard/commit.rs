@@ -68,7 +68,7 @@ pub(crate) struct Commit {
     /// Whether its messages are accepted even if the backlog is full.
     pub(crate) exceeds_backlog: bool,
     pub(crate) task_changes: Vec<TaskChange>,
-    /// Their records are added under the lock.
+    /// The engine adds their records, because only it knows whether an attempt has begun.
     pub(crate) cancelled_tasks: Vec<StoredTask>,
     /// The call whose reply is stored.
     pub(super) call: Option<ResendableCall>,
@@ -80,6 +80,8 @@ pub(crate) struct Commit {
     pub(crate) items: Vec<Item>,
     /// It is enqueued once the commit has its place in the feed.
     pub(crate) trim: Option<Trim>,
+    /// The latest due time of the outcomes that it enqueues, or 0.
+    pub(crate) latest_outcome: u64,
 }
 
 impl Commit {
@@ -183,8 +185,13 @@ impl Commit {
     }
 
     pub(crate) fn schedule_trim(&mut self, trim: Trim) {
-        self.size += TRIM_SIZE + trim.entity.len();
+        self.size += Self::size_of_trim(&trim);
         self.trim = Some(trim);
+    }
+
+    /// Returns the most bytes that the entry of `trim` takes.
+    pub(super) fn size_of_trim(trim: &Trim) -> usize {
+        TRIM_SIZE + trim.entity.len()
     }
 
     /// Adds the records, the messages and the trim of `other`.

@@ -1,19 +1,18 @@
-//! The shards that this node owns: their claims, their writes and reads, and their feeds.
+//! The shards that this node owns: their commits, their writes and their feeds. It does no I/O.
 //!
 //! This folder owns what is in memory about each shard, above all the commits that are not durable
-//! yet, and the tasks that call the store. Its state is a [`ShardTable`](table::ShardTable).
+//! yet. Its state is a [`ShardTable`](table::ShardTable).
 
-pub(super) mod claims;
 pub(super) mod commit;
+pub(super) mod context;
 pub(super) mod feed;
+pub(super) mod load;
 pub(super) mod queue;
-pub(super) mod reads;
-mod scans;
+pub(super) mod settings;
 pub(super) mod state;
 pub(super) mod table;
 pub(super) mod tail;
-pub(super) mod writer;
-pub(super) mod writes;
+mod trims;
 
 #[cfg(test)]
 mod tests;

@@ -1,16 +1,19 @@
 //! [`Shard`]: what the owner of a shard keeps in memory, above all its unacknowledged writes.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::commit::{Commit, ResendableCall, TaskChange};
-use super::feed::Feed;
+use super::feed::{Feed, Item, items_at};
 use super::queue::{Pending, Route};
-use super::tail::Tail;
-use crate::durable::store::records::{CallId, Position, ShardKey, encode};
+use super::tail::{Tail, feed_entries};
+use crate::durable::invariant::{Violation, ensure};
+use crate::durable::store::records::{CallId, Position, ShardKey, TailEntry, encode};
 use crate::durable::store::{Owner, ShardWrite, TAIL};
 use crate::durable::wire::{Finished, Refusal};
 
@@ -34,6 +37,41 @@ pub(crate) struct Ownership {
     pub(crate) owner: Owner,
     /// The first part of the IDs of its messages. It is 0 until the shard is open.
     pub(crate) generation: u64,
+}
+
+impl Ownership {
+    /// Creates the ownership of a shard that is not open yet.
+    pub(crate) const fn claimed(shard: u32, owner: Owner) -> Self {
+        Self {
+            shard,
+            owner,
+            generation: 0,
+        }
+    }
+}
+
+/// Where the reply to a remembered call is.
+pub(crate) enum StoredReply {
+    Found(Bytes),
+    /// In the record of replies with this number.
+    InRecord(u64),
+}
+
+/// Returns the reply to `call` among the `entries` of a tail or of a record of replies.
+pub(crate) fn find_reply(entries: &[u8], call: CallId) -> Result<Bytes, Refusal> {
+    for entry in TailEntry::decode_all(entries) {
+        if let TailEntry::Reply { id, reply, .. } = entry?
+            && id == call
+        {
+            return Ok(Bytes::copy_from_slice(reply));
+        }
+    }
+
+    Err(call_expired())
+}
+
+fn call_expired() -> Refusal {
+    Refusal::Unavailable("the call has timed out".to_owned())
 }
 
 /// The write of a shard that must be durable before a caller continues.
@@ -119,11 +157,7 @@ pub(crate) struct Shard {
 impl Shard {
     pub(super) fn new(shard: u32, partition: usize, owner: Owner) -> Self {
         Self {
-            ownership: Ownership {
-                shard,
-                owner,
-                generation: 0,
-            },
+            ownership: Ownership::claimed(shard, owner),
             partition,
             is_open: false,
             error: None,
@@ -173,12 +207,40 @@ impl Shard {
     }
 
     /// Returns whether it has a call to forget, or a tail that needs a checkpoint in time.
-    pub(super) fn can_expire(&self) -> bool {
+    pub(crate) fn can_expire(&self) -> bool {
         !self.calls.is_empty() || self.tail.deadline().is_some()
     }
 
     pub(crate) fn is_tail_full(&self, max_write_size: usize) -> bool {
         self.tail.is_full(max_write_size)
+    }
+
+    /// Returns whether the tail has waited for a checkpoint for too long at `uptime`.
+    pub(crate) fn is_tail_old(&self, uptime: Duration) -> bool {
+        self.tail.deadline().is_some_and(|at| at <= uptime)
+    }
+
+    /// Returns the first of the items at `offsets`, if the tail has it.
+    pub(crate) fn tail_items(&self, offsets: &Range<u64>) -> Vec<Item> {
+        items_at(offsets, feed_entries(self.tail.bytes(), self.feed.rows_end))
+    }
+
+    /// Returns the sequence number of the last write that is known to be durable.
+    pub(crate) const fn acknowledged(&self) -> u64 {
+        self.acknowledged
+    }
+
+    /// Returns the reply that an attempt of `call` has stored.
+    pub(crate) fn stored_reply(&self, call: CallId) -> Result<StoredReply, Refusal> {
+        let remembered = self.calls.get(&call);
+        let record = remembered.and_then(|call| call.record);
+        let record = record.ok_or_else(call_expired)?;
+
+        if record == self.tail.number() {
+            find_reply(self.tail.bytes(), call).map(StoredReply::Found)
+        } else {
+            Ok(StoredReply::InRecord(record))
+        }
     }
 
     /// Remembers a call whose reply is stored.
@@ -334,6 +396,46 @@ impl Shard {
         let is_needed = |id| self.calls.get(&id).is_some_and(|it| it.record == number);
         self.feed.rows_end = self.feed.end;
         self.tail.checkpoint(self.feed.end, is_needed, position)
+    }
+
+    pub(super) fn check_invariants(&self) -> Result<(), Violation> {
+        let feed = &self.feed;
+        ensure(
+            feed.start.max(feed.durable).max(feed.rows_end) <= feed.end,
+            "no offset of a feed is beyond its end",
+        )?;
+
+        let (Some(first), Some(last)) = (self.batches.front(), self.batches.back()) else {
+            return ensure(
+                feed.durable == feed.end,
+                "a feed is durable once all writes are",
+            );
+        };
+        ensure(self.is_open, "only an open shard has writes")?;
+        ensure(last.feed_end == feed.end, "the last write ends the feed")?;
+
+        let is_unsent = matches!(
+            first.progress,
+            WriteProgress::Open | WriteProgress::Deferred
+        );
+        ensure(
+            self.is_dirty || !is_unsent,
+            "a write that can be sent waits for the writer",
+        )?;
+
+        let mut has_open_write = false;
+        for (sequence, batch) in (self.acknowledged + 1..).zip(&self.batches) {
+            ensure(
+                batch.write.sequence == sequence,
+                "the writes of a shard are numbered without gaps",
+            )?;
+
+            let is_open = batch.progress == WriteProgress::Open;
+            ensure(is_open || !has_open_write, "writes are sent in order")?;
+            has_open_write = is_open;
+        }
+
+        Ok(())
     }
 }
 

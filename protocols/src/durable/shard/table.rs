@@ -1,20 +1,23 @@
 //! [`ShardTable`]: the shards of one entity type that this node owns. It does no I/O.
 
 use std::collections::{BTreeMap, VecDeque, btree_map};
+use std::mem::{replace, take};
 use std::sync::Arc;
 use std::time::Duration;
+
+use tokio::sync::oneshot;
 
 use super::commit::{Commit, TaskChange};
 use super::feed::Feed;
 use super::queue::{Pending, Route};
-use super::reads::Read;
 use super::state::{
     AwaitedWrite, KnownSession, Ownership, RememberedCall, Sessions, Shard, Waiter, Waiters,
     WriteProgress,
 };
+use crate::durable::invariant::{Violation, ensure};
 use crate::durable::partitions::Partitions;
 use crate::durable::store::records::Position;
-use crate::durable::store::{Owner, ShardWrite};
+use crate::durable::store::{Owner, Page, Scan, ShardWrite};
 use crate::durable::wire::{Command, Refusal, not_owned};
 
 /// The size of a partition's unacknowledged writes at which its entities wait before a command.
@@ -23,6 +26,12 @@ const MAX_UNWRITTEN_SIZE: usize = 32 << 20;
 /// For how long a late attempt of a forgotten call is recognized. A connection that has stalled is
 /// closed much earlier.
 const SESSION_RETENTION: Duration = Duration::from_secs(3_600);
+
+/// A read that waits for the store, and the way back to its caller.
+pub(crate) struct Read {
+    pub(crate) scan: Scan,
+    pub(crate) reply: oneshot::Sender<Result<Page, Refusal>>,
+}
 
 /// The shards of one entity type, with their writes, reads and calls. Each `now` is an uptime.
 pub(crate) struct ShardTable {
@@ -34,6 +43,8 @@ pub(crate) struct ShardTable {
     sessions: Sessions,
     /// Whether something has been added that must expire later.
     needs_expiry: bool,
+    /// Whether [`try_enter`](Self::try_enter) may have an answer for a request that has waited.
+    has_admission_changed: bool,
 }
 
 /// The work that waits for one partition of the store.
@@ -48,10 +59,19 @@ struct PartitionQueue {
     outage: Option<String>,
     /// The host's uptime at the first of the claims that the store has not answered yet.
     claiming_since: Option<Duration>,
+    /// Whether a shard has been removed that this node may have to claim again.
+    needs_claim: bool,
     reads: VecDeque<Read>,
+    /// Whether the loader looks for further reads without being woken.
+    is_reading: bool,
 }
 
 impl PartitionQueue {
+    /// Returns whether its entities must wait for its writes.
+    const fn is_full(&self) -> bool {
+        self.unwritten_size >= MAX_UNWRITTEN_SIZE
+    }
+
     fn add_if_dirty(&mut self, shard: &mut Shard, can_pipeline: bool) {
         if !shard.is_dirty && shard.next_batch(can_pipeline).is_some() {
             shard.is_dirty = true;
@@ -81,20 +101,20 @@ pub(crate) struct Removed {
 
 /// The writes of one call to the store.
 #[derive(Default)]
-pub(super) struct StoreCall {
-    pub(super) writes: Vec<Arc<ShardWrite>>,
+pub(crate) struct StoreCall {
+    pub(crate) writes: Vec<Arc<ShardWrite>>,
     /// The size of each.
-    pub(super) sizes: Vec<usize>,
+    pub(crate) sizes: Vec<usize>,
     size: usize,
 }
 
 impl StoreCall {
     /// Returns whether a write of `size` can be added. The first one always can.
-    pub(super) const fn has_room(&self, size: usize, max_size: usize) -> bool {
+    pub(crate) const fn has_room(&self, size: usize, max_size: usize) -> bool {
         self.writes.is_empty() || self.size + size <= max_size
     }
 
-    pub(super) fn push(&mut self, write: Arc<ShardWrite>, size: usize) {
+    pub(crate) fn push(&mut self, write: Arc<ShardWrite>, size: usize) {
         self.writes.push(write);
         self.sizes.push(size);
         self.size += size;
@@ -120,6 +140,7 @@ impl ShardTable {
             partitions: partitions.defaults(),
             sessions: Sessions::new(),
             needs_expiry: false,
+            has_admission_changed: false,
         }
     }
 
@@ -147,14 +168,16 @@ impl ShardTable {
         Ok(&mut self.owned_mut(ownership)?.feed)
     }
 
-    /// Adds `shard` as one that is not open yet, unless it is here.
-    pub(super) fn assign(&mut self, shard: u32, partition: usize, owner: impl FnOnce() -> Owner) {
-        let entry = self.shards.entry(shard);
-        entry.or_insert_with(|| Shard::new(shard, partition, owner()));
+    /// Adds `shard` as one that is not open yet.
+    pub(crate) fn assign(&mut self, shard: u32, partition: usize, owner: Owner) {
+        let previous = self
+            .shards
+            .insert(shard, Shard::new(shard, partition, owner));
+        debug_assert!(previous.is_none(), "a shard must have one claim at a time");
     }
 
     /// Returns the claims for up to `limit` shards of `partition` that are not open yet.
-    pub(super) fn claims(&self, partition: usize, limit: usize) -> Vec<(u32, Owner)> {
+    pub(crate) fn claims(&self, partition: usize, limit: usize) -> Vec<(u32, Owner)> {
         let is_closed = |it: &&Shard| it.partition == partition && !it.is_open;
         let mut closed: Vec<_> = self.shards.values().filter(is_closed).collect();
         // Shards that cannot be opened must not keep the others from their first attempt.
@@ -163,12 +186,26 @@ impl ShardTable {
         closed.into_iter().take(limit).map(claim).collect()
     }
 
-    pub(super) fn begin_claim(&mut self, partition: usize, now: Duration) {
+    pub(crate) fn begin_claim(&mut self, partition: usize, now: Duration) {
         self.partitions[partition].claiming_since.get_or_insert(now);
     }
 
-    pub(super) fn end_claim(&mut self, partition: usize) {
+    pub(crate) fn end_claim(&mut self, partition: usize) {
         self.partitions[partition].claiming_since = None;
+    }
+
+    /// Notes that the store has accepted `claim`, and has `sequence` writes of its shard.
+    pub(crate) fn confirm_claim(&mut self, claim: Ownership, sequence: u64) -> Result<(), Refusal> {
+        self.owned_mut(claim)?.acknowledged = sequence;
+        Ok(())
+    }
+
+    /// Notes why a shard cannot be opened, which its requests are then told.
+    pub(crate) fn fail_claim(&mut self, claim: Ownership, error: &str) {
+        if let Ok(shard) = self.owned_mut(claim) {
+            shard.error = Some(error.to_owned());
+            self.has_admission_changed = true;
+        }
     }
 
     /// Replaces a claimed shard by its loaded form, and opens it.
@@ -176,16 +213,20 @@ impl ShardTable {
         let claimed = self.owned_mut(shard.ownership)?;
         shard.is_open = true;
         *claimed = shard;
+
+        self.has_admission_changed = true;
         Ok(())
     }
 
     /// Returns whether an entity of `shard` can handle a request, or `None` if it must wait.
-    pub(super) fn try_enter(&self, shard: u32, epoch: u64) -> Option<Result<Ownership, Refusal>> {
+    pub(crate) fn try_enter(&self, shard: u32, epoch: u64) -> Option<Result<Ownership, Refusal>> {
         let shard = self.shards.get(&shard);
         let shard = shard.filter(|shard| shard.ownership.owner.epoch == epoch)?;
         let error = match shard.is_open {
             true if shard.is_full() => shard.error.clone(),
-            true if !self.is_full(shard.partition) => return Some(Ok(shard.ownership)),
+            true if !self.partitions[shard.partition].is_full() => {
+                return Some(Ok(shard.ownership));
+            }
             true => self.partitions[shard.partition].outage.clone(),
             false => shard.error.clone(),
         };
@@ -203,8 +244,12 @@ impl ShardTable {
         let shards = lost.keys().copied().collect();
         let mut waiters = Vec::new();
         for shard in lost.into_values() {
+            let partition = &mut self.partitions[shard.partition];
+            partition.needs_claim = true;
+            self.has_admission_changed = true;
+
             for batch in shard.batches {
-                self.partitions[shard.partition].unwritten_size -= batch.size;
+                partition.unwritten_size -= batch.size;
                 waiters.extend(batch.waiters);
             }
         }
@@ -250,10 +295,23 @@ impl ShardTable {
         Ok(())
     }
 
-    /// Returns whether the caller must add this type to the queue of the writer of `partition`.
-    pub(super) fn take_needs_writer(&mut self, partition: usize) -> bool {
-        let partition = &mut self.partitions[partition];
-        !partition.dirty.is_empty() && !std::mem::replace(&mut partition.is_queued, true)
+    /// Adds `waiter` to `write`, or returns it with its result if there is nothing to wait for.
+    pub(crate) fn add_waiter(
+        &mut self,
+        ownership: Ownership,
+        write: AwaitedWrite,
+        waiter: Waiter,
+    ) -> Option<(Waiter, Result<(), Refusal>)> {
+        let shard = match self.owned_mut(ownership) {
+            Ok(shard) => shard,
+            Err(refusal) => return Some((waiter, Err(refusal))),
+        };
+        let Some(batch) = shard.unacknowledged(write) else {
+            return Some((waiter, Ok(())));
+        };
+
+        batch.waiters.push(waiter);
+        None
     }
 
     /// Counts the last commit of a shard as that of a command, a message or a timer.
@@ -267,7 +325,7 @@ impl ShardTable {
     /// Adds the next write of as many shards of `partition` to `call` as fit into `max_size`. The
     /// caller must repeat or defer each until it has a result. Returns whether others are left, for
     /// which this type must stay in the writer's queue.
-    pub(super) fn seal_writes(
+    pub(crate) fn seal_writes(
         &mut self,
         partition: usize,
         call: &mut StoreCall,
@@ -298,14 +356,14 @@ impl ShardTable {
         false
     }
 
-    /// Returns the shard of `write`, unless it has been lost.
-    pub(super) fn shard_of(&mut self, write: &ShardWrite) -> Option<&mut Shard> {
-        let shard = self.shards.get_mut(&write.shard);
-        shard.filter(|it| it.ownership.owner == write.owner)
+    /// Returns whether the claim under which `write` was made still lasts.
+    pub(crate) fn owns(&self, write: &ShardWrite) -> bool {
+        self.owned(Ownership::claimed(write.shard, write.owner))
+            .is_ok()
     }
 
     /// Takes back a `write` that was not applied, if it was pipelined. Returns whether it was.
-    pub(super) fn defer(&mut self, write: &ShardWrite) -> bool {
+    pub(crate) fn defer(&mut self, write: &ShardWrite) -> bool {
         let shard = self.shards.get_mut(&write.shard);
         if let Some(shard) = shard.filter(|it| it.ownership.owner == write.owner)
             && let Some(batch) = shard.unacknowledged(AwaitedWrite::Sequence(write.sequence))
@@ -326,14 +384,19 @@ impl ShardTable {
         if let Some(batch) = shard.unacknowledged(AwaitedWrite::Sequence(write.sequence)) {
             batch.progress = WriteProgress::Durable;
         }
+
+        let partition = &mut self.partitions[shard.partition];
+        let was_full = shard.is_full() || partition.is_full();
         let batch = shard
             .batches
             .pop_front_if(|it| it.progress == WriteProgress::Durable)?;
+        self.has_admission_changed |= was_full;
+
         shard.acknowledged += 1;
         shard.error = None;
         let has_feed_grown = shard.feed.durable < batch.feed_end;
         shard.feed.durable = batch.feed_end;
-        let partition = &mut self.partitions[shard.partition];
+
         partition.add_if_dirty(shard, self.can_pipeline);
         partition.unwritten_size -= batch.size;
         Some(Acknowledged {
@@ -347,14 +410,16 @@ impl ShardTable {
     }
 
     /// Notes why `write` to `partition` has failed, and returns those who wait for its shard.
-    pub(super) fn fail(
+    pub(crate) fn fail(
         &mut self,
         partition: usize,
         write: &ShardWrite,
         error: String,
     ) -> Vec<Waiter> {
         self.partitions[partition].outage = Some(error.clone());
-        let Some(shard) = self.shard_of(write) else {
+        self.has_admission_changed = true;
+
+        let Ok(shard) = self.owned_mut(Ownership::claimed(write.shard, write.owner)) else {
             return Vec::new();
         };
         shard.error = Some(error);
@@ -362,18 +427,13 @@ impl ShardTable {
         batches.flat_map(|it| it.waiters.drain(..)).collect()
     }
 
-    pub(super) fn end_outage(&mut self, partition: usize) {
+    pub(crate) fn end_outage(&mut self, partition: usize) {
         self.partitions[partition].outage = None;
     }
 
     /// Returns why the last write to `partition` failed.
     pub(crate) fn outage(&self, partition: usize) -> Option<&str> {
         self.partitions.get(partition)?.outage.as_deref()
-    }
-
-    /// Returns whether the entities of `partition` must wait for its writes.
-    pub(super) fn is_full(&self, partition: usize) -> bool {
-        self.partitions[partition].unwritten_size >= MAX_UNWRITTEN_SIZE
     }
 
     pub(crate) fn unwritten_size(&self) -> usize {
@@ -391,9 +451,17 @@ impl ShardTable {
         now.saturating_sub(oldest.unwrap_or(now))
     }
 
-    /// Returns the reads that wait for `partition`.
-    pub(super) fn reads(&mut self, partition: usize) -> &mut VecDeque<Read> {
-        &mut self.partitions[partition].reads
+    pub(crate) fn add_read(&mut self, partition: usize, read: Read) {
+        self.partitions[partition].reads.push_back(read);
+    }
+
+    /// Removes up to `limit` of the reads that wait for `partition`. The loader must call it again
+    /// until it returns none.
+    pub(crate) fn take_reads(&mut self, partition: usize, limit: usize) -> Vec<Read> {
+        let partition = &mut self.partitions[partition];
+        let count = partition.reads.len().min(limit);
+        partition.is_reading = count > 0;
+        partition.reads.drain(..count).collect()
     }
 }
 
@@ -401,7 +469,7 @@ impl ShardTable {
 impl ShardTable {
     /// Notes an attempt of a call, and returns whether an earlier one has stored its reply.
     /// `remaining` is `None` for a call that is not remembered in memory.
-    pub(super) fn check_call(
+    pub(crate) fn check_call(
         &mut self,
         ownership: Ownership,
         command: &Command,
@@ -442,14 +510,9 @@ impl ShardTable {
         Ok(false)
     }
 
-    /// Returns whether [`expire_calls`](Self::expire_calls) has new work since the last call.
-    pub(crate) fn take_needs_expiry(&mut self) -> bool {
-        std::mem::take(&mut self.needs_expiry)
-    }
-
     /// Forgets the calls that can no longer be resent, and the sessions that have long been idle.
     /// Returns the commits that delete the stored replies.
-    pub(super) fn expire_calls(&mut self, now: Duration) -> Vec<(Ownership, Commit)> {
+    pub(crate) fn expire_calls(&mut self, now: Duration) -> Vec<(Ownership, Commit)> {
         let mut deletions = Vec::new();
         for shard in self.shards.values_mut() {
             let commits = shard.expire_calls(now, &mut self.sessions).into_iter();
@@ -458,5 +521,55 @@ impl ShardTable {
         self.sessions
             .retain(|_, it| now - *it.idle_since.get_or_insert(now) < SESSION_RETENTION);
         deletions
+    }
+}
+
+// Who must be woken. Each method returns `true` once for each time that work has arrived.
+impl ShardTable {
+    /// Returns whether this type must be added to the queue of the writer of `partition`.
+    pub(crate) fn take_needs_writer(&mut self, partition: usize) -> bool {
+        let partition = &mut self.partitions[partition];
+        !partition.dirty.is_empty() && !replace(&mut partition.is_queued, true)
+    }
+
+    pub(crate) fn take_needs_reader(&mut self, partition: usize) -> bool {
+        let partition = &mut self.partitions[partition];
+        !partition.reads.is_empty() && !replace(&mut partition.is_reading, true)
+    }
+
+    pub(crate) fn take_needs_claim(&mut self, partition: usize) -> bool {
+        take(&mut self.partitions[partition].needs_claim)
+    }
+
+    pub(crate) fn take_needs_expiry(&mut self) -> bool {
+        take(&mut self.needs_expiry)
+    }
+
+    pub(crate) fn take_admission_change(&mut self) -> bool {
+        take(&mut self.has_admission_changed)
+    }
+}
+
+impl ShardTable {
+    pub(crate) fn check_invariants(&self) -> Result<(), Violation> {
+        self.shards.values().try_for_each(Shard::check_invariants)?;
+
+        for (index, partition) in self.partitions.iter().enumerate() {
+            let shards = self.values().filter(|shard| shard.partition == index);
+            let batches = shards.clone().flat_map(|shard| &shard.batches);
+            ensure(
+                partition.unwritten_size == batches.map(|batch| batch.size).sum::<usize>(),
+                "the unwritten size of a partition is that of its writes",
+            )?;
+
+            let is_dirty = |number| self.get(number).is_some_and(|shard| shard.is_dirty);
+            let dirty = shards.filter(|shard| shard.is_dirty).count();
+            ensure(
+                partition.dirty.len() == dirty && partition.dirty.iter().copied().all(is_dirty),
+                "the queue of a partition has each of its dirty shards once",
+            )?;
+        }
+
+        Ok(())
     }
 }

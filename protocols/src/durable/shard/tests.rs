@@ -187,7 +187,7 @@ impl Run {
         shard.feed.durable = model.feed_end;
         shard.feed.end = model.feed_end;
         model.ownership = shard.ownership();
-        self.table.assign(number, model.partition, || owner);
+        self.table.assign(number, model.partition, owner);
         self.table.open(shard).expect("it is assigned");
     }
 

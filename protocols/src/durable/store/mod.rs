@@ -196,6 +196,25 @@ pub struct Scan {
     pub skip: Option<Vec<u8>>,
 }
 
+impl Scan {
+    /// Creates a request for up to `limit` records, with all acknowledged writes.
+    pub(crate) const fn new(shard: u32, keys: Range<Vec<u8>>, limit: usize) -> Self {
+        Self {
+            shard,
+            keys,
+            limit,
+            sequence: None,
+            skip: None,
+        }
+    }
+
+    /// Creates such a request for the record `key`.
+    pub(crate) fn of_key(shard: u32, key: Vec<u8>) -> Self {
+        let end = records::successor(&key);
+        Self::new(shard, key..end, 1)
+    }
+}
+
 /// The result of a [`Scan`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Page {

@@ -111,7 +111,7 @@ pub(crate) struct Position {
 pub(crate) enum Destination {
     Entities(Arc<str>),
     Sagas(Arc<str>),
-    /// The cleanup of an entity's [inbox](crate::durable::delivery::inbox). The body is the key of
+    /// The cleanup of an entity's [inbox](crate::durable::workers::inbox). The body is the key of
     /// the record.
     Cleanup,
 }

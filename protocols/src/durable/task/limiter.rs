@@ -18,12 +18,12 @@ use std::time::Duration;
 use crate::durable::wire::{Demand, Grant, Permit, Report};
 
 /// For how long a permit is reserved.
-pub(super) const RESERVATION: Duration = Duration::from_secs(2);
+pub(crate) const RESERVATION: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-pub(super) struct Limiter {
+pub(crate) struct Limiter {
     /// The epoch of the lease under which it runs.
-    pub(super) epoch: u64,
+    pub(crate) epoch: u64,
     /// The latest owner that has reported each shard.
     shards: Vec<Option<ShardOwner>>,
     /// By session.
@@ -80,7 +80,7 @@ impl ReportingNode {
 }
 
 impl Limiter {
-    pub(super) fn new(epoch: u64, shard_count: u32) -> Self {
+    pub(crate) fn new(epoch: u64, shard_count: u32) -> Self {
         Self {
             epoch,
             shards: vec![None; shard_count as usize],
@@ -89,11 +89,11 @@ impl Limiter {
     }
 
     /// Returns whether the node with `session` should report again, or `None` if it has no shard.
-    pub(super) fn is_called(&self, session: u64) -> Option<bool> {
+    pub(crate) fn is_called(&self, session: u64) -> Option<bool> {
         Some(self.nodes.get(&session)?.called_at.is_some())
     }
 
-    pub(super) fn report(&mut self, report: Report, now: Duration) -> Grant {
+    pub(crate) fn report(&mut self, report: Report, now: Duration) -> Grant {
         let session = report.session;
         let mut grant = Grant {
             limiter: self.epoch,

@@ -1,7 +1,7 @@
-//! Tasks: calls that an entity commits, and that run outside its mailbox.
+//! Tasks: calls that an entity commits, and that run outside its mailbox. It does no I/O.
 //!
-//! This folder owns which tasks wait and run, and the permits of those with limits. Its state is a
-//! [`TaskTable`](table::TaskTable) and a [`Limiter`](limiter::Limiter).
+//! This folder owns which tasks wait and run, when one is retried, and the permits of those with
+//! limits. Its state is a [`TaskTable`](table::TaskTable) and a [`Limiter`](limiter::Limiter).
 //!
 //! # Design
 //!
@@ -9,10 +9,9 @@
 //! Only the entity's actor changes its records, so the end of an attempt and a cancellation cannot
 //! both win. An outcome that cannot be handled at once joins the queue of messages and timers.
 
-mod commits;
+pub(super) mod commits;
 pub(super) mod limiter;
-pub(super) mod permits;
-mod runner;
+pub(super) mod retries;
 pub(super) mod table;
 
 #[cfg(test)]

@@ -8,11 +8,14 @@
 //! needs no read.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem::take;
 use std::sync::Arc;
 
 use futures::future::{AbortHandle, AbortRegistration};
 
 use crate::durable::attempt::TaskKind;
+use crate::durable::effects::{Action, Effects};
+use crate::durable::invariant::{Violation, ensure};
 use crate::durable::shard::state::Ownership;
 use crate::durable::store::records::Position;
 use crate::durable::store::task_records::{StoredTask, TaskKey};
@@ -29,9 +32,13 @@ pub(crate) struct TaskTable {
     /// The most slots of each kind.
     max_running: usize,
     next_read: u64,
+    /// Whether the runner may have new jobs, or an earlier due time.
+    needs_runner: bool,
+    /// Whether the [demand](Self::demand) for permits may have changed.
+    needs_permits: bool,
 }
 
-pub(super) enum Job {
+pub(crate) enum Job {
     /// Finds the lanes of a shard that has been opened.
     Discover(Ownership),
     Read(LaneRead),
@@ -40,17 +47,17 @@ pub(super) enum Job {
 }
 
 /// A lane that is out of the table while it is read.
-pub(super) struct LaneRead {
-    pub(super) ownership: Ownership,
+pub(crate) struct LaneRead {
+    pub(crate) ownership: Ownership,
     kind: &'static str,
     key: Arc<str>,
     first: Position,
-    pub(super) slots: usize,
+    pub(crate) slots: usize,
     number: u64,
 }
 
 impl LaneRead {
-    pub(super) fn first(&self) -> TaskKey<'_> {
+    pub(crate) fn first(&self) -> TaskKey<'_> {
         TaskKey {
             kind: self.kind,
             key: &self.key,
@@ -89,8 +96,10 @@ impl ShardTasks {
         Job::Attempt(self.ownership, task, registration)
     }
 
-    fn interrupt(&self) {
-        self.taken.values().flatten().for_each(AbortHandle::abort);
+    fn interrupt(&self, effects: &mut Effects) {
+        for attempt in self.taken.values().flatten() {
+            effects.push(Action::Interrupt(attempt.clone()));
+        }
     }
 }
 
@@ -240,17 +249,9 @@ impl KindQueue {
         self.schedule(key, now);
     }
 
-    /// Returns the permit of an attempt, which keeps its slot until its end is stored.
-    pub(super) fn end_attempt(&mut self, key: &Arc<str>) {
-        subtract(&mut self.permits, key, 1);
-        if self.kind.max_per_key.is_some() {
-            *self.ending.entry(Arc::clone(key)).or_default() += 1;
-        }
-    }
-
-    pub(super) fn free_slot(&mut self, key: &str) {
-        subtract(&mut self.ending, key, 1);
-        self.slots -= 1;
+    /// Returns whether a task of this kind runs, or is due by `horizon`.
+    pub(crate) fn has_work_by(&self, horizon: u64) -> bool {
+        self.slots > 0 || self.first_due().is_some_and(|due| due <= horizon)
     }
 
     fn demand(&self, now: u64, max_keys: usize, max_running: usize) -> Demand {
@@ -298,6 +299,8 @@ impl TaskTable {
             jobs: Vec::new(),
             max_running,
             next_read: 0,
+            needs_runner: false,
+            needs_permits: false,
         }
     }
 
@@ -305,8 +308,9 @@ impl TaskTable {
         self.kinds.values()
     }
 
-    pub(super) fn kind(&mut self, name: &str) -> Option<&mut KindQueue> {
-        self.kinds.get_mut(name)
+    /// Returns the counters of the kind `name`, if this release has it.
+    pub(crate) fn counters(&mut self, name: &str) -> Option<&mut TaskCounters> {
+        Some(&mut self.kinds.get_mut(name)?.counters)
     }
 
     pub(crate) fn open_shard(&mut self, ownership: Ownership) {
@@ -323,11 +327,14 @@ impl TaskTable {
         };
         self.shards.insert(ownership.shard, shard);
         self.jobs.push(Job::Discover(ownership));
+        self.needs_runner = true;
     }
 
-    pub(crate) fn remove_shards(&mut self, is_lost: impl Fn(u32) -> bool) {
-        let lost = self.shards.extract_if(.., |shard, _| is_lost(*shard));
-        lost.for_each(|(_, shard)| shard.interrupt());
+    pub(crate) fn remove_shards(&mut self, is_lost: impl Fn(u32) -> bool, effects: &mut Effects) {
+        for (_, shard) in self.shards.extract_if(.., |shard, _| is_lost(*shard)) {
+            shard.interrupt(effects);
+        }
+
         for KindQueue { keys, turns, .. } in self.kinds.values_mut() {
             keys.retain(|_, queue| {
                 queue.lanes.retain(|it| !is_lost(it.shard));
@@ -343,11 +350,17 @@ impl TaskTable {
             .filter(|it| it.ownership == ownership)
     }
 
-    pub(super) fn is_open(&mut self, ownership: Ownership) -> bool {
-        self.shard(ownership).is_some()
+    pub(crate) fn is_open(&self, ownership: Ownership) -> bool {
+        let shard = self.shards.get(&ownership.shard);
+        shard.is_some_and(|shard| shard.ownership == ownership)
     }
 
-    pub(super) fn end_discovery(&mut self, ownership: Ownership) {
+    /// Returns the ownership of each shard, in the order of their numbers.
+    pub(crate) fn ownerships(&self) -> impl Iterator<Item = Ownership> {
+        self.shards.values().map(|shard| shard.ownership)
+    }
+
+    pub(crate) fn end_discovery(&mut self, ownership: Ownership) {
         if let Some(shard) = self.shard(ownership) {
             shard.is_discovered = true;
         }
@@ -366,7 +379,9 @@ impl TaskTable {
     }
 
     /// Notes that `task` may be stored. One of an unknown kind waits for another release.
-    pub(super) fn add_stored(&mut self, ownership: Ownership, task: TaskKey<'_>, now: u64) {
+    pub(crate) fn add_stored(&mut self, ownership: Ownership, task: TaskKey<'_>, now: u64) {
+        self.needs_runner = true;
+
         let shard = self
             .shards
             .get_mut(&ownership.shard)
@@ -386,7 +401,7 @@ impl TaskTable {
     }
 
     /// Notes a task that has become durable.
-    pub(super) fn on_stored(&mut self, shard: u32, task: Arc<StoredTask>, now: u64) {
+    pub(crate) fn on_stored(&mut self, shard: u32, task: Arc<StoredTask>, now: u64) {
         let key = task.summary.queue_key();
         let (Some(tasks), Some(queue)) =
             (self.shards.get_mut(&shard), self.kinds.get_mut(key.kind))
@@ -396,6 +411,8 @@ impl TaskTable {
         if tasks.taken.contains_key(&key.position) {
             return;
         }
+        self.needs_runner = true;
+
         let is_due = key.position.due <= now;
         let is_next = queue.slots < self.max_running && queue.ready_keys(now).next().is_none();
         if is_due && is_next && !queue.kind.is_limited() {
@@ -407,7 +424,7 @@ impl TaskTable {
     }
 
     /// Notes that the deletion of a task is durable.
-    pub(super) fn on_deleted(&mut self, shard: u32, position: Position) {
+    pub(crate) fn on_deleted(&mut self, shard: u32, position: Position) {
         if let Some(shard) = self.shards.get_mut(&shard) {
             shard.deleted.push_back((self.next_read, position));
             shard.forget_deleted();
@@ -415,18 +432,28 @@ impl TaskTable {
     }
 
     /// Keeps a task from being attempted further, and returns whether an attempt had begun.
-    pub(super) fn stop(&mut self, ownership: Ownership, position: Position) -> bool {
-        let attempt = self
-            .shard(ownership)
-            .and_then(|it| it.taken.entry(position).or_default().as_ref());
-        attempt.inspect(|it| it.abort()).is_some()
+    pub(crate) fn stop(
+        &mut self,
+        ownership: Ownership,
+        position: Position,
+        effects: &mut Effects,
+    ) -> bool {
+        let Some(shard) = self.shard(ownership) else {
+            return false;
+        };
+        let Some(attempt) = shard.taken.entry(position).or_default() else {
+            return false;
+        };
+
+        effects.push(Action::Interrupt(attempt.clone()));
+        true
     }
 
     /// Drops the attempts in the shards that no longer have one of these leased `epochs`.
-    pub(super) fn interrupt_unleased(&self, epochs: &[Option<u64>]) {
+    pub(crate) fn interrupt_unleased(&self, epochs: &[Option<u64>], effects: &mut Effects) {
         for (number, shard) in &self.shards {
             if epochs[*number as usize] != Some(shard.ownership.owner.epoch) {
-                shard.interrupt();
+                shard.interrupt(effects);
             }
         }
     }
@@ -435,7 +462,7 @@ impl TaskTable {
 // Slots, permits and reads.
 impl TaskTable {
     /// Fills the free slots of the kinds that need no permits.
-    pub(super) fn fill_slots(&mut self, now: u64) {
+    pub(crate) fn fill_slots(&mut self, now: u64) {
         let mut served = BTreeSet::new();
         for (name, queue) in self
             .kinds
@@ -456,7 +483,7 @@ impl TaskTable {
     }
 
     /// Fills a slot for each of `permits` that is still needed.
-    pub(super) fn use_permits(&mut self, permits: &[Permit], now: u64) {
+    pub(crate) fn use_permits(&mut self, permits: &[Permit], now: u64) {
         for Permit { kind, key } in permits {
             if let Some(queue) = self
                 .kinds
@@ -469,6 +496,28 @@ impl TaskTable {
         for Permit { kind, key } in permits {
             self.read_lanes(kind, key, now);
         }
+        self.needs_runner = true;
+    }
+
+    /// Returns the permit of an attempt, which keeps its slot until its end is stored.
+    pub(crate) fn end_attempt(&mut self, kind: &str, key: &Arc<str>) {
+        let queue = self.kinds.get_mut(kind).expect("the kinds do not change");
+        subtract(&mut queue.permits, key, 1);
+        if queue.kind.max_per_key.is_some() {
+            *queue.ending.entry(Arc::clone(key)).or_default() += 1;
+        }
+
+        self.needs_permits |= queue.kind.is_limited();
+    }
+
+    /// Frees the slot of an attempt whose end is stored.
+    pub(crate) fn free_slot(&mut self, kind: &str, key: &str) {
+        let queue = self.kinds.get_mut(kind).expect("the kinds do not change");
+        subtract(&mut queue.ending, key, 1);
+        queue.slots -= 1;
+
+        // Only a waiting task or the limiter has a use for the slot.
+        self.needs_runner |= queue.key_count() > 0 || queue.kind.is_limited();
     }
 
     fn read_lanes(&mut self, kind: &str, key: &Arc<str>, now: u64) {
@@ -496,7 +545,7 @@ impl TaskTable {
     }
 
     /// Starts the `tasks` that `read` has slots for. The lane continues at `rest` after them.
-    pub(super) fn end_read(
+    pub(crate) fn end_read(
         &mut self,
         read: &LaneRead,
         mut tasks: VecDeque<StoredTask>,
@@ -535,14 +584,28 @@ impl TaskTable {
         }
         queue.slots -= unused;
         subtract(&mut queue.permits, &read.key, unused);
+        self.needs_runner = true;
     }
 
-    pub(super) fn take_jobs(&mut self) -> Vec<Job> {
-        std::mem::take(&mut self.jobs)
+    pub(crate) fn take_jobs(&mut self) -> Vec<Job> {
+        // Only the runner waits for due times, so it also speaks for the kinds with limits.
+        let has_limits = self.kinds().any(|queue| queue.kind.is_limited());
+        self.needs_permits |= has_limits;
+        take(&mut self.jobs)
+    }
+
+    /// Returns whether the runner must be woken, once for each time that work has arrived.
+    pub(crate) fn take_needs_runner(&mut self) -> bool {
+        take(&mut self.needs_runner)
+    }
+
+    /// Returns whether the demand must be reported again, once for each possible change.
+    pub(crate) fn take_needs_permits(&mut self) -> bool {
+        take(&mut self.needs_permits)
     }
 
     /// Returns when the next key becomes ready.
-    pub(super) fn next_due(&self, now: u64) -> Option<u64> {
+    pub(crate) fn next_due(&self, now: u64) -> Option<u64> {
         let later = KeyTurn {
             at: now + 1,
             number: 0,
@@ -553,7 +616,7 @@ impl TaskTable {
     }
 
     /// Returns what each limited kind holds, and what the first `max_keys` of its keys want.
-    pub(super) fn demand(&mut self, now: u64, max_keys: usize) -> BTreeMap<Arc<str>, Demand> {
+    pub(crate) fn demand(&mut self, now: u64, max_keys: usize) -> BTreeMap<Arc<str>, Demand> {
         let mut demands = BTreeMap::new();
         for (name, queue) in self.kinds.iter_mut().filter(|(_, it)| it.kind.is_limited()) {
             let demand = loop {
@@ -564,9 +627,44 @@ impl TaskTable {
                     break demand;
                 }
                 idle.for_each(|(key, _)| queue.schedule(key, now));
+                self.needs_runner = true;
             };
             demands.insert((*name).into(), demand);
         }
         demands
+    }
+}
+
+impl TaskTable {
+    pub(crate) fn check_invariants(&self) -> Result<(), Violation> {
+        for queue in self.kinds() {
+            ensure(
+                queue.slots <= self.max_running,
+                "a kind of task has at most `max_running_tasks` slots",
+            )?;
+
+            let held = queue.permits.values().chain(queue.ending.values());
+            ensure(
+                held.sum::<usize>() <= queue.slots,
+                "each permit and each ending attempt has a slot",
+            )?;
+
+            ensure(
+                queue.turns.len() == queue.keys.len(),
+                "each turn belongs to a key that waits",
+            )?;
+            for (key, waiting) in &queue.keys {
+                let turn = waiting.turn.and_then(|turn| queue.turns.get(&turn));
+                ensure(turn == Some(key), "each key that waits has a turn")?;
+
+                let is_open = |lane: &TaskLane| self.shards.contains_key(&lane.shard);
+                ensure(
+                    !waiting.lanes.is_empty() && waiting.lanes.iter().all(is_open),
+                    "a key waits only for tasks in open shards",
+                )?;
+            }
+        }
+
+        Ok(())
     }
 }

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use greenroom::System;
 use greenroom::remote::Node;
 use greenroom::testkit::{self, MemoryNetwork};
+use greenroom::{Failure, System};
 use greenroom_machine::SeededRng;
 use greenroom_sim::{Coverage, for_seeds};
 use greenroom_support::wait::Wait;
@@ -17,6 +17,7 @@ use tokio::time::sleep;
 
 use super::faulty_store::{Faults, FaultyStore, SHARDS};
 use super::recorder::{Action, Entry, POISON, Recorder};
+use crate::durable::engine::Engine;
 use crate::durable::schedule::unix_millis;
 use crate::durable::store::records::EntityKeys;
 use crate::durable::{CommandTarget, DurableConfig, DurableEntity, EntityRuntime};
@@ -89,7 +90,20 @@ pub(super) struct TestNode {
     coverage: RefCell<Coverage>,
 }
 
-pub(super) async fn start_sharding(system: &System) -> Sharding {
+/// Starts a runtime on `store`. If it breaks an invariant, the node fails, and so does the test.
+pub(super) async fn start_runtime(system: &System, store: &Arc<FaultyStore>) -> EntityRuntime {
+    let sharding = start_sharding(system).await;
+    let runtime = EntityRuntime::new(system, &sharding, Arc::<FaultyStore>::clone(store));
+
+    let system = system.clone();
+    runtime.check_invariants(move |violation| {
+        eprintln!("{violation}");
+        system.fail(Failure::message(violation));
+    });
+    runtime
+}
+
+async fn start_sharding(system: &System) -> Sharding {
     let network = MemoryNetwork::default();
     let node = Node::builder("shards", "shards").with_network(&network);
     let node = node.start(system).await.expect("the node starts");
@@ -108,9 +122,8 @@ pub(super) async fn start_sharding(system: &System) -> Sharding {
 impl TestNode {
     /// Starts the node, waits until its entities answer, and then turns the faults on.
     async fn start(system: &System, seed: u64, config: DurableConfig) -> Self {
-        let sharding = start_sharding(system).await;
         let store = Arc::new(FaultyStore::new(seed));
-        let runtime = EntityRuntime::new(system, &sharding, Arc::<FaultyStore>::clone(&store));
+        let runtime = start_runtime(system, &store).await;
         let recorder = Recorder::default();
         let started = runtime.start::<Recorder>(config, move |_| recorder.clone());
         started.await.expect("the name is free");
@@ -210,9 +223,11 @@ impl TestNode {
     }
 
     fn is_idle(&self) -> bool {
-        let host = self.runtime.host(Recorder::NAME).expect("it is hosted");
-        let state = host.state.lock();
-        state.dispatcher.len() + state.queues.parked_count() + state.shards.unwritten_size() == 0
+        let registered = self.runtime.registered(Recorder::NAME);
+        registered
+            .expect("it is hosted")
+            .engine
+            .read(Engine::is_idle)
     }
 
     /// Returns the log of each entity, and checks that they have each acknowledged call once.

@@ -10,9 +10,9 @@ use greenroom_sim::{Coverage, for_seeds};
 use tokio::time::sleep;
 
 use super::faulty_store::{Faults, FaultyStore};
-use super::node::{CALL_TIMEOUT, KEYS, WAIT, ms, random_key, start_sharding};
+use super::node::{CALL_TIMEOUT, KEYS, WAIT, ms, random_key, start_runtime};
 use super::worker::{BACKOFF, Command, Entry, Job, MAX_ATTEMPTS, Worker, World};
-use crate::durable::{CommandTarget, DurableConfig, DurableEntity, EntityRuntime, TaskError};
+use crate::durable::{CommandTarget, DurableConfig, DurableEntity, TaskError};
 
 const CALLS: u64 = 100;
 
@@ -119,9 +119,8 @@ fn random_command(rng: &mut SeededRng, id: u64) -> Command {
 
 /// Makes random calls under `faults`, waits for all tasks, and returns the log of each entity.
 async fn play(system: &System, seed: u64, faults: Faults, worker: Worker) -> Vec<Vec<Entry>> {
-    let sharding = start_sharding(system).await;
     let store = Arc::new(FaultyStore::new(seed));
-    let runtime = EntityRuntime::new(system, &sharding, Arc::<FaultyStore>::clone(&store));
+    let runtime = start_runtime(system, &store).await;
     // With few slots, tasks also wait in the store.
     let config = DurableConfig::default().max_running_tasks(3);
     let started = runtime.start::<Worker>(config, move |_| worker.clone());
@@ -147,9 +146,13 @@ async fn play(system: &System, seed: u64, faults: Faults, worker: Worker) -> Vec
     });
     join_all(calls).await;
     store.set_faults(Faults::None);
-    let host = runtime.host(Worker::NAME).expect("it is hosted");
+    let engine = &runtime
+        .registered(Worker::NAME)
+        .expect("it is hosted")
+        .engine;
     let is_settled = async || {
-        let unfinished = host.unfinished_tasks(&host.state.lock(), &mut 0);
+        let now = engine.wall_time();
+        let unfinished = engine.read(|engine| engine.unfinished_tasks(now));
         unfinished.is_empty() && store.task_records() + store.undelivered() == 0
     };
     WAIT.until("all tasks end and free their slots", is_settled)

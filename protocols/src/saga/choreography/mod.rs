@@ -306,7 +306,7 @@ async fn host_shared<E: DurableEntity>(
     factory: impl Fn(&E::Key) -> E + Send + Sync + 'static,
 ) -> Result<(), SagaError> {
     match runtime.start(DurableConfig::default(), factory).await {
-        Err(error) if runtime.host(E::NAME).is_none() => Err(error.into()),
+        Err(error) if runtime.registered(E::NAME).is_none() => Err(error.into()),
         _ => Ok(()),
     }
 }

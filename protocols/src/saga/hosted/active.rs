@@ -234,7 +234,7 @@ impl Active {
             (prepared, _) => prepared?,
         };
         let latest = log.iter().map(|entry| entry.time).max();
-        let now = latest.unwrap_or(0).max(sagas.host.wall_time()) - started_at;
+        let now = latest.unwrap_or(0).max(sagas.engine.wall_time()) - started_at;
         let now = Duration::from_millis(now);
         if start.deadline != definition.config.deadline {
             Arc::make_mut(&mut plan).set_deadline(start.deadline);
@@ -343,7 +343,7 @@ impl Active {
 
     /// Creates the span of one attempt of `handler`.
     pub(super) fn span(&self, sagas: &SagaHost, step: usize, handler: Handler) -> Span {
-        let tracer = sagas.host.tracer();
+        let tracer = sagas.engine.node.system.tracer();
         let sagas = &*sagas.name;
         let saga = &*self.id;
         if !tracer.is_enabled() {
@@ -465,7 +465,7 @@ impl Active {
         });
         if let Some(retry) = self.machine.retry(step) {
             let backoff = &self.definition.step_configs[step].backoff;
-            let random = sagas.host.runtime.system().random();
+            let random = sagas.engine.node.system.random();
             let delay = retry_delay(backoff, retry.attempts(), retry_after, random);
             self.handle(Input::DelayRetry { step, delay });
         }
@@ -512,7 +512,7 @@ impl Active {
         };
         sagas.failed_attempts.fetch_add(1, Ordering::Relaxed);
         if *attempts >= QUIET_ATTEMPTS
-            && let Some(suppressed) = sagas.host.admit_warning("step")
+            && let Some(suppressed) = sagas.engine.admit_warning("step")
         {
             let saga = &*self.id;
             let step = self.definition.graph.name_of(step);

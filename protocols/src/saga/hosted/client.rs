@@ -67,13 +67,13 @@ impl SagaClient {
     }
 
     pub(crate) fn local_info(&self) -> Option<SagasInfo> {
-        let sagas = self.runtime.sagas(&self.name)?;
+        let sagas = self.runtime.router().sagas(&self.name)?;
         let sagas: &dyn Any = &*sagas;
         sagas.downcast_ref::<SagaHost>().map(SagaHost::info)
     }
 
     pub(crate) fn local_samples(&self) -> Option<Vec<Sample>> {
-        Some(self.runtime.host(&self.entity_type)?.samples())
+        Some(self.runtime.registered(&self.entity_type)?.samples())
     }
 
     /// Sends one request. Gives up as soon as the partition has another owner.
@@ -96,7 +96,7 @@ impl SagaClient {
         };
         let name = &*self.entity_type;
         let key = key_of(partition);
-        let refusal = match self.runtime.ask(name, key, timeout, request).await {
+        let refusal = match self.runtime.router().ask(name, key, timeout, request).await {
             Ok(Answer::Denied(denial)) => return Err(denial.into_error(id)),
             Ok(answer) => return Ok(answer),
             Err(unanswered) => unanswered.refusal,

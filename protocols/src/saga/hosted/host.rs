@@ -21,8 +21,8 @@ use super::stored::Start;
 use super::wire::{Action, Order};
 use crate::durable::sagas::{PARTITIONS, SagaRecipient, key_of, partition_of};
 use crate::durable::{
-    AwaitedWrite, Body, DurableConfig, EntityRuntime, HostedType, Messages, Ownership, Position,
-    RETRY_DELAYS, Receipt, Refusal, not_owned,
+    AwaitedWrite, Body, DurableConfig, EntityRuntime, Messages, OwnedShard, Position, RETRY_DELAYS,
+    Receipt, Refusal, RegisteredType, SharedEngine, not_owned,
 };
 use crate::host::Retry;
 use crate::saga::SagasInfo;
@@ -40,7 +40,7 @@ type StartFn = dyn Fn(String, Action) -> StartFuture + Send + Sync;
 
 pub(in crate::saga) struct SagaHost {
     pub(super) name: Arc<str>,
-    pub(super) host: Arc<HostedType>,
+    pub(super) engine: Arc<SharedEngine>,
     /// The definition that new sagas use, followed by its previous versions.
     pub(super) definitions: Vec<Arc<AnyDefinition>>,
     pub(super) gauges: [Gauges; PARTITIONS as usize],
@@ -100,14 +100,14 @@ impl SagaHost {
                 .max_backlog(config.max_due_timers)
                 // An outcome fails only while no node hosts its entity, which parks it if need be.
                 .max_attempts(u32::MAX);
+            let engine = SharedEngine::new(runtime.node(), client.entity_type(), config, &[]);
             let capabilities = definitions.iter().map(|it| it.capability()).collect();
-            let host =
-                HostedType::without_entities(runtime, client.entity_type(), config, capabilities);
+            let registered = RegisteredType::new(&engine, capabilities, None);
             let channels = (0..PARTITIONS).map(|_| mpsc::channel(QUEUE_LEN));
             let (queues, receivers): (Vec<_>, Vec<_>) = channels.unzip();
             let sagas = Arc::new(Self {
                 name: name.into(),
-                host: Arc::clone(&host),
+                engine,
                 definitions,
                 gauges: Default::default(),
                 completed: AtomicU64::new(0),
@@ -122,13 +122,13 @@ impl SagaHost {
             let actor = move |key: &str| PartitionActor {
                 sagas: Arc::clone(&hosted),
                 partition: (0..PARTITIONS).find(|it| key_of(*it) == key),
-                ownership: None,
+                shard: None,
             };
-            let entities = runtime.start_host(host, actor).await?;
-            runtime.add_sagas(name, Arc::<Self>::clone(&sagas));
+            let entities = runtime.host(registered, actor).await?;
+            runtime.router().add_sagas(name, Arc::<Self>::clone(&sagas));
             for (partition, orders) in (0..).zip(receivers) {
                 let task = Arc::clone(&sagas).run_partition(partition, orders);
-                runtime.spawn_task(&entities, task.boxed());
+                runtime.spawn_worker(&entities, task.boxed());
             }
             Ok(())
         })
@@ -140,19 +140,20 @@ impl SagaHost {
         partition: u8,
         mut orders: mpsc::Receiver<Order>,
     ) -> Infallible {
-        let shard = self.host.runtime.sharding().shard_of(key_of(partition));
-        let mut retry = Retry::new(RETRY_DELAYS, self.host.runtime.system());
+        let number = self.engine.node.sharding.shard_of(key_of(partition));
+        let mut retry = Retry::new(RETRY_DELAYS, &self.engine.node.system);
         loop {
-            let leased = self.wait_for_lease(shard);
-            let ownership = refuse_during(&mut orders, &not_owned(), leased).await;
-            match SagaPartition::open(&self, partition, ownership).await {
+            let leased = self.engine.wait_for_shard(number);
+            let shard = refuse_during(&mut orders, &not_owned(), leased).await;
+            match SagaPartition::open(&self, partition, shard).await {
                 Ok(mut open) => {
                     retry.reset();
-                    open.run(&mut orders).await;
+                    // It ends when the shard is lost, and its callers then ask the next owner.
+                    drop(open.run(&mut orders).await);
                 }
                 Err(refusal) => {
                     if let Refusal::Failed(error) = &refusal
-                        && let Some(suppressed) = self.host.admit_warning("partition")
+                        && let Some(suppressed) = self.engine.admit_warning("partition")
                     {
                         let sagas = &*self.name;
                         tracing::error!(
@@ -166,18 +167,6 @@ impl SagaHost {
                     refuse_during(&mut orders, &refusal, retry.wait()).await;
                 }
             }
-        }
-    }
-
-    async fn wait_for_lease(&self, shard: u32) -> Ownership {
-        loop {
-            let changed = self.host.changed.notified();
-            if let Ok(epoch) = self.host.leased_epoch(shard)
-                && let Some(Ok(ownership)) = self.host.try_enter(shard, epoch)
-            {
-                return ownership;
-            }
-            changed.await;
         }
     }
 
@@ -254,7 +243,7 @@ impl SagaHost {
         body: &Body,
         start: Action,
     ) -> Result<(), SagaError> {
-        let tracer = self.host.tracer();
+        let tracer = self.engine.node.system.tracer();
         let sagas = &*self.name;
         let span = match tracer.is_enabled() {
             true => info_span!(
@@ -329,7 +318,8 @@ async fn refuse_during<T>(
 struct PartitionActor {
     sagas: Arc<SagaHost>,
     partition: Option<u8>,
-    ownership: Option<Ownership>,
+    /// The claim under which it has passed on its last request.
+    shard: Option<OwnedShard>,
 }
 
 impl Actor for PartitionActor {
@@ -339,11 +329,11 @@ impl Actor for PartitionActor {
         let Some(partition) = self.partition else {
             return Ok(());
         };
-        let host = &self.sagas.host;
-        let shard = host.runtime.sharding().shard_of(key_of(partition));
-        match host.enter(shard).await {
+        let engine = &self.sagas.engine;
+        let shard = engine.node.sharding.shard_of(key_of(partition));
+        match engine.enter(shard).await {
             Ok(ownership) => {
-                self.ownership = Some(ownership);
+                self.shard = Some(OwnedShard::new(engine, ownership));
                 let queue = &self.sagas.queues[usize::from(partition)];
                 drop(queue.send(order).await);
             }
@@ -354,8 +344,8 @@ impl Actor for PartitionActor {
 
     /// The next owner would fence the unfinished writes, and repeat their steps.
     async fn stopped(&mut self, _: StopReason, _: &mut Context<Self>) -> ActorResult {
-        if let Some(ownership) = self.ownership {
-            drop(self.sagas.host.flush(ownership, AwaitedWrite::Last).await);
+        if let Some(shard) = &self.shard {
+            drop(shard.flush(AwaitedWrite::Last).await);
         }
         Ok(())
     }

@@ -1,22 +1,19 @@
 //! [`SagaPartition`]: runs the sagas of one partition while this node has the lease on its shard.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::future::poll_fn;
 use std::mem::take;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::StreamExt;
-use futures::future::{BoxFuture, try_join};
+use futures::future::{BoxFuture, Either, select, try_join};
 use futures::stream::FuturesUnordered;
 use greenroom_machine::Machine;
 use greenroom_protocols_core::saga::{Input, Output, SagaOutcome};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 use super::active::{Active, Attempted, Handler, Records, Wakeup};
 use super::host::{Gauges, SagaHost};
@@ -24,8 +21,9 @@ use super::stored::{Entry, Head, Keys, Place, RUNNING, StoredSaga, WAITING, scan
 use super::wire::{Action, Answer, Caller, Order};
 use crate::durable::sagas::{key_of, max_value_size};
 use crate::durable::{
-    Address, AwaitedWrite, Commit, Destination, EntityKeys, MAX_MILLIS, Ownership, Position,
-    Queued, Refusal, ShardKey, StepId, TaskError, decode, encode, millis, not_owned, successor,
+    Address, AwaitedWrite, BacklogLimit, Commit, Destination, EntityKeys, MAX_MILLIS, OwnedShard,
+    Position, Queued, Refusal, ShardKey, StepId, TaskError, Woken, decode, encode, millis,
+    next_event, not_owned, successor,
 };
 use crate::journal::cluster_id_of;
 use crate::saga::Executor;
@@ -40,9 +38,6 @@ const RESERVED_RUNS: u64 = 1 << 10;
 const CLOCK_BITS: u32 = 45;
 const RUN_BITS: u32 = 10;
 
-/// The rounds of events after which the task lets others run.
-const BUDGET: usize = 64;
-
 /// The longest sleep before the timer of a saga in memory, which keeps instants from overflowing.
 pub(super) const MAX_SLEEP: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -51,12 +46,14 @@ pub(super) enum Event {
     /// An attempt of the saga with this ID and number has ended.
     Attempted(Arc<str>, u64, Attempted),
     /// The write with this sequence number is durable, or has failed and is repeated.
-    Written(u64, bool),
-    /// An attempt was cancelled.
-    Cancelled,
+    Written {
+        sequence: u64,
+        is_durable: bool,
+    },
     /// An attempt has found that the lease is no longer valid.
     LeaseLost,
-    Answered,
+    /// A query has been answered, or an attempt was cancelled.
+    Ended,
 }
 
 pub(super) enum Slot {
@@ -79,7 +76,7 @@ struct Unwritten {
 pub(super) struct SagaPartition {
     pub(super) sagas: Arc<SagaHost>,
     pub(super) keys: Keys,
-    pub(super) ownership: Ownership,
+    pub(super) shard: OwnedShard,
     pub(super) executor: Executor,
     head: Head,
     /// For each definition that the partition has had, by its fingerprint.
@@ -96,10 +93,6 @@ pub(super) struct SagaPartition {
     pub(super) events: FuturesUnordered<BoxFuture<'static, Event>>,
     timers: BTreeSet<(Instant, Arc<str>)>,
     unwritten: VecDeque<Unwritten>,
-    /// The number of attempts in `events`.
-    attempts: usize,
-    /// When the lease under which they run can expire.
-    lease_expiry: Instant,
 }
 
 impl SagaPartition {
@@ -107,25 +100,25 @@ impl SagaPartition {
     pub(super) async fn open(
         sagas: &Arc<SagaHost>,
         partition: u8,
-        ownership: Ownership,
+        shard: OwnedShard,
     ) -> Result<Self, Refusal> {
-        let host = &sagas.host;
+        let engine = &sagas.engine;
         let keys = Keys { partition };
-        host.flush(ownership, AwaitedWrite::Last).await?;
-        let head = host.get(ownership, keys.head());
+        shard.flush(AwaitedWrite::Last).await?;
+        let head = shard.get(keys.head());
         let mut commit = Commit::default();
-        let listed = scan_all(host, ownership, keys.listed_after(RUNNING, ""));
-        let stand_ins = Self::load_stand_ins(sagas, keys, ownership, &mut commit);
+        let listed = scan_all(&shard, keys.listed_after(RUNNING, ""));
+        let stand_ins = Self::load_stand_ins(sagas, keys, &shard, &mut commit);
         let (listed, stand_ins) = try_join(listed, stand_ins).await?;
         let head = head.await?.as_deref().map(decode).transpose()?;
         let mut head = head.unwrap_or_else(|| Head {
-            executor: Executor::new_name(host.runtime.system(), sagas.definitions[0].graph.name()),
+            executor: Executor::new_name(&engine.node.system, sagas.definitions[0].graph.name()),
             epoch: 0,
             reserved: 0,
             waiting: 0,
         });
-        let cluster_id = u64::from(cluster_id_of(ownership.owner.epoch));
-        let floor = cluster_id << CLOCK_BITS | host.wall_time().min((1 << CLOCK_BITS) - 1);
+        let cluster_id = u64::from(cluster_id_of(shard.ownership.owner.epoch));
+        let floor = cluster_id << CLOCK_BITS | engine.wall_time().min((1 << CLOCK_BITS) - 1);
         let next = head.reserved.max(floor << RUN_BITS);
         head.epoch = floor.max(head.epoch + 1);
         head.reserved = next + RESERVED_RUNS;
@@ -134,7 +127,7 @@ impl SagaPartition {
         let mut this = Self {
             sagas: Arc::clone(sagas),
             keys,
-            ownership,
+            shard,
             executor: Executor::new(head.executor.clone(), head.epoch, next, runs),
             head,
             stand_ins: Arc::new(stand_ins),
@@ -146,13 +139,10 @@ impl SagaPartition {
             events: FuturesUnordered::new(),
             timers: BTreeSet::new(),
             unwritten: VecDeque::new(),
-            attempts: 0,
-            lease_expiry: Instant::now(),
         };
         commit.put(keys.head(), encode(&this.head));
-        let sequence = host.add_to_write(ownership, commit)?;
-        host.flush(ownership, AwaitedWrite::Sequence(sequence))
-            .await?;
+        let sequence = this.shard.add_to_write(commit)?;
+        this.shard.flush(AwaitedWrite::Sequence(sequence)).await?;
         for (key, _) in listed {
             this.load(Keys::listed(&key).into(), Vec::new(), true);
         }
@@ -164,12 +154,12 @@ impl SagaPartition {
     async fn load_stand_ins(
         sagas: &SagaHost,
         keys: Keys,
-        ownership: Ownership,
+        shard: &OwnedShard,
         commit: &mut Commit,
     ) -> Result<BTreeMap<u32, StandIn>, Refusal> {
         let (mut stand_ins, known) = (BTreeMap::new(), &sagas.definitions);
         let range = keys.steps(0)..successor(&keys.steps(u32::MAX));
-        for (key, value) in scan_all(&sagas.host, ownership, range).await? {
+        for (key, value) in scan_all(shard, range).await? {
             let fingerprint = key.last_chunk().copied().map_or(0, u32::from_be_bytes);
             stand_ins.insert(
                 fingerprint,
@@ -187,64 +177,38 @@ impl SagaPartition {
     }
 
     /// Serves `orders` until this node loses the shard or its lease.
-    pub(super) async fn run(&mut self, orders: &mut mpsc::Receiver<Order>) {
-        let host = Arc::clone(&self.sagas.host);
-        let mut changed = pin!(host.changed.notified());
-        let mut alarm = pin!(sleep_until(Instant::now()));
-        let mut is_armed = false;
-        let run = poll_fn(|cx| -> Poll<Result<(), Refusal>> {
-            for _ in 0..BUDGET {
-                let has_changed = changed.as_mut().poll(cx).is_ready();
-                if has_changed {
-                    changed.set(host.changed.notified());
-                    host.check_owned(self.ownership)?;
-                }
-                if let Some(at) = self
-                    .wake_at()
-                    .filter(|at| !is_armed || *at < alarm.deadline())
-                {
-                    alarm.as_mut().reset(at);
-                    is_armed = true;
-                }
-                let is_due = is_armed && alarm.as_mut().poll(cx).is_ready();
-                let event = self.events.poll_next_unpin(cx);
-                let order = orders.poll_recv(cx);
-                let is_idle = !matches!(event, Poll::Ready(Some(_))) && order.is_pending();
-                if is_idle && !has_changed && !is_due {
-                    return Poll::Pending;
-                }
-                if host.leased_epoch(self.ownership.shard)? != self.ownership.owner.epoch {
-                    return Poll::Ready(Err(not_owned()));
-                }
-                if let Poll::Ready(Some(event)) = event {
-                    self.on_event(event)?;
-                }
-                if let Poll::Ready(Some(Order { request, reply })) = order {
+    pub(super) async fn run(&mut self, orders: &mut mpsc::Receiver<Order>) -> Result<(), Refusal> {
+        let shard = self.shard.clone();
+        let mut lost = pin!(shard.lost());
+
+        loop {
+            let order = pin!(orders.recv());
+            let wake_at = self.wake_at();
+            let woken = next_event(&mut self.events, select(&mut lost, order), wake_at).await;
+
+            // A paused process can get here before it has noticed anything else.
+            shard.check_lease()?;
+            match woken {
+                Woken::Job(event) => self.on_event(event)?,
+                Woken::Signal(Either::Right((Some(Order { request, reply }), _))) => {
                     self.on_request(*request, reply)?;
                 }
-                if is_due {
-                    is_armed = false;
-                    self.on_alarm()?;
-                }
+                Woken::Signal(_) => return Err(not_owned()),
+                Woken::Timeout => {}
             }
-            cx.waker().wake_by_ref();
-            Poll::Pending
-        });
-        drop(run.await);
+
+            // After each event, so that a steady load does not hold up the timers.
+            self.on_time(Instant::now())?;
+        }
     }
 
     fn wake_at(&self) -> Option<Instant> {
         let timer = self.timers.first().map(|(at, _)| *at);
-        timer
-            .into_iter()
-            .chain(self.sweep_at)
-            .chain((self.attempts > 0).then_some(self.lease_expiry))
-            .min()
+        timer.into_iter().chain(self.sweep_at).min()
     }
 
-    fn on_alarm(&mut self) -> Result<(), Refusal> {
-        let now = Instant::now();
-        self.lease_expiry = self.sagas.host.runtime.sharding().lease_expiry();
+    /// Does what is due by `now`.
+    fn on_time(&mut self, now: Instant) -> Result<(), Refusal> {
         if self.sweep_at.is_some_and(|at| at <= now) {
             self.sweep(now);
         }
@@ -266,9 +230,8 @@ impl SagaPartition {
         match event {
             Event::Loaded(id, stored) => self.on_loaded(id, stored),
             Event::Attempted(id, number, attempted) => {
-                self.attempts -= 1;
                 let max_size = self.max_value_size();
-                let now = self.sagas.host.wall_time();
+                let now = self.sagas.engine.wall_time();
                 let sagas = Arc::clone(&self.sagas);
                 self.update(&id, |saga| {
                     // The ID can belong to a new saga by now, if an operator has finished this one.
@@ -278,19 +241,18 @@ impl SagaPartition {
                     }
                 })
             }
-            Event::Written(sequence, is_durable) => self.on_written(sequence, is_durable),
-            Event::Cancelled => {
-                self.attempts -= 1;
-                Ok(())
-            }
+            Event::Written {
+                sequence,
+                is_durable,
+            } => self.on_written(sequence, is_durable),
             Event::LeaseLost => Err(not_owned()),
-            Event::Answered => Ok(()),
+            Event::Ended => Ok(()),
         }
     }
 
     fn on_written(&mut self, sequence: u64, is_durable: bool) -> Result<(), Refusal> {
         if !is_durable {
-            self.sagas.host.check_owned(self.ownership)?;
+            self.shard.check_owned()?;
         }
         let is_written = |it: &&Unwritten| is_durable && it.sequence <= sequence;
         let count = self.unwritten.iter().take_while(is_written).count();
@@ -314,18 +276,18 @@ impl SagaPartition {
         let Some(&Unwritten { sequence, .. }) = self.unwritten.front() else {
             return;
         };
-        let host = Arc::clone(&self.sagas.host);
-        let ownership = self.ownership;
+        let shard = self.shard.clone();
         self.events.push(Box::pin(async move {
-            let flushed = host
-                .flush(ownership, AwaitedWrite::Sequence(sequence))
-                .await;
-            Event::Written(sequence, flushed.is_ok())
+            let is_durable = shard.flush(AwaitedWrite::Sequence(sequence)).await.is_ok();
+            Event::Written {
+                sequence,
+                is_durable,
+            }
         }));
     }
 
     pub(super) fn max_value_size(&self) -> usize {
-        max_value_size(self.sagas.host.runtime.store().max_write_size())
+        max_value_size(self.shard.settings().max_write_size)
     }
 
     /// Changes the saga `id` if it is in memory, and does what follows from that.
@@ -360,9 +322,9 @@ impl SagaPartition {
         if let Some(failures) = saga.take_failures() {
             let mut commit = Commit::default();
             commit.put(self.keys.failures(&saga.id), failures);
-            self.sagas.host.add_to_write(self.ownership, commit)?;
+            self.shard.add_to_write(commit)?;
         }
-        saga.advance(self.sagas.host.wall_time());
+        saga.advance(self.sagas.engine.wall_time());
         while let Some(output) = saga.machine.poll_output() {
             match output {
                 Output::Persist(write, records) => self.persist(&mut saga, Some(write), records)?,
@@ -428,25 +390,25 @@ impl SagaPartition {
         };
         let span = saga.span(&self.sagas, step, handler);
         let id = StepId {
-            sender_type: Arc::clone(&self.sagas.host.name),
+            sender_type: Arc::clone(self.sagas.engine.name()),
             sender: key_of(self.keys.partition).into(),
             saga: saga.number,
             started_at: saga.started_at,
             index: step as u32,
         };
         let attempt = saga.attempt(&self.executor, (run, id), (step, handler), span);
-        let host = Arc::clone(&self.sagas.host);
-        let ownership = self.ownership;
+        let shard = self.shard.clone();
         let id = Arc::clone(&saga.id);
         let number = saga.number;
-        self.attempts += 1;
         self.events.push(Box::pin(async move {
             // Checked right before the handler, which a paused process may reach much later.
-            match host.leased_epoch(ownership.shard) == Ok(ownership.owner.epoch) {
-                true => attempt
-                    .await
-                    .map_or(Event::Cancelled, |it| Event::Attempted(id, number, it)),
-                false => Event::LeaseLost,
+            if shard.check_lease().is_err() {
+                return Event::LeaseLost;
+            }
+
+            match attempt.await {
+                Some(attempted) => Event::Attempted(id, number, attempted),
+                None => Event::Ended,
             }
         }));
     }
@@ -544,7 +506,7 @@ impl SagaPartition {
     }
 
     pub(super) fn position(&self, due: u64) -> Position {
-        let id = self.sagas.host.next_id(self.ownership);
+        let id = self.shard.next_id();
         Position { due, id }
     }
 
@@ -590,7 +552,7 @@ impl SagaPartition {
         }
         // A saga that begins with a wait takes its number without being listed as running.
         self.reserve(&mut commit, saga.number);
-        let committed = self.sagas.host.commit(self.ownership, commit, false)?;
+        let committed = self.shard.commit(commit, BacklogLimit::Normal)?;
         saga.unwritten += 1;
         self.unwritten.push_back(Unwritten {
             sequence: committed.sequence,
@@ -633,7 +595,7 @@ impl SagaPartition {
             Some(Place::Waiting(timer)) => {
                 commit.delete(keys.listing(WAITING, id));
                 commit.delete(ShardKey::Queue(timer).encode());
-                commit.remove_timer(self.ownership.shard, sender(), address.clone(), timer);
+                commit.remove_timer(self.shard.number(), sender(), address.clone(), timer);
                 self.head.waiting = waiting.saturating_sub(1);
             }
             Some(Place::Finished) | None => {}
@@ -664,11 +626,11 @@ impl SagaPartition {
 
     /// Stores the outcome of `saga`, and schedules the deletion of its records.
     fn retain(&self, commit: &mut Commit, saga: &Active) {
-        let host = &self.sagas.host;
+        let context = self.shard.context();
         let config = &self.sagas.definitions[0].config;
         let key = self.keys.outcome(&saga.id);
         let log = Bytes::from(self.keys.log(&saga.id));
-        let after = |retention| host.wall_time().saturating_add(millis(retention));
+        let after = |retention| context.now.saturating_add(millis(retention));
         let until = after(config.retention);
         let history_until = after(config.history_retention).min(until);
         let entries = 0..saga.log_len;
@@ -679,7 +641,7 @@ impl SagaPartition {
             (until, Queued::ListExpiry(log, requests)),
             (until, Queued::Expiry(vec![key.clone().into()])),
         ] {
-            commit.enqueue(host.expiry_position(self.ownership, at), encode(&expiry));
+            commit.enqueue(context.expiry_position(at), encode(&expiry));
         }
         commit.put(key, encode(&saga.outcome(history_until)));
         if saga.has_stored_errors {
@@ -703,9 +665,9 @@ impl SagaPartition {
         };
         let body = starter.callback.body(result, None, saga.started_by);
         let (sender, to) = (key_of(self.keys.partition).into(), starter.entity.clone());
-        self.sagas
-            .host
-            .enqueue_reply(commit, self.ownership, sender, to, body);
+        self.shard
+            .context()
+            .enqueue_message(commit, sender, to, body);
         // A saga must be able to finish, so new ones are refused instead.
         commit.exceeds_backlog = true;
     }

@@ -16,7 +16,7 @@ use super::partition::{Event, MAX_SLEEP, SagaPartition, Slot};
 use super::stored::{Entry, Keys, Outcome, PAGE_LEN, Place, Start, StoredSaga, WAITING, history};
 use super::wire::{Action, Answer, Caller, Denial, SagaRequest, Starter};
 use crate::durable::sagas::{PARTITIONS, key_of};
-use crate::durable::{Ownership, RETRY_DELAYS, Refusal, Response, decode, last_number};
+use crate::durable::{OwnedShard, RETRY_DELAYS, Refusal, Response, decode, last_number};
 use crate::host::Retry;
 use crate::saga::{ActiveSaga, AnyDefinition, SagaInput, SagaState};
 
@@ -85,18 +85,17 @@ impl SagaPartition {
         let is_likely_new = matches!(waiting[..], [(Action::Start(_) | Action::Run(_), _)]);
         let slot = Slot::Loading(waiting, is_running);
         self.slots.insert(Arc::clone(&id), slot);
-        let host = Arc::clone(&self.sagas.host);
+        let shard = self.shard.clone();
         let keys = self.keys;
-        let ownership = self.ownership;
         self.events.push(Box::pin(async move {
             let is_transient = |it: &Refusal| is_running && matches!(it, Refusal::Unavailable(_));
             let load = || async {
-                match !is_likely_new || keys.exists(&host, ownership, &id).await? {
-                    true => keys.load(&host, ownership, &id).await,
+                match !is_likely_new || keys.exists(&shard, &id).await? {
+                    true => keys.load(&shard, &id).await,
                     false => Ok(StoredSaga::default()),
                 }
             };
-            let retry = Retry::new(RETRY_DELAYS, host.runtime.system());
+            let retry = Retry::new(RETRY_DELAYS, &shard.engine.node.system);
             let stored = retry.run(load, is_transient).await;
             Event::Loaded(id, stored)
         }));
@@ -170,15 +169,19 @@ impl SagaPartition {
     }
 
     fn is_store_full(&self) -> bool {
-        self.sagas.host.runtime.store().space_alarm().is_some()
+        self.sagas.engine.node.store.space_alarm().is_some()
     }
 
     fn can_answer(&self, caller: &Caller) -> bool {
-        let (shard, sender) = (self.ownership.shard, key_of(self.keys.partition));
-        caller
-            .starter
-            .as_ref()
-            .is_none_or(|it| self.sagas.host.has_backlog_room(shard, sender, &it.entity))
+        let Some(starter) = &caller.starter else {
+            return true;
+        };
+
+        let shard = self.shard.number();
+        let sender = key_of(self.keys.partition);
+        self.sagas
+            .engine
+            .read(|engine| engine.has_backlog_room(shard, sender, &starter.entity))
     }
 
     fn overloaded(&self) -> Answer {
@@ -257,7 +260,7 @@ impl SagaPartition {
         let definition = &self.sagas.definitions[0];
         let machine = Saga::open(Duration::ZERO, definition.plan_for(&input)?, []);
         let number = self.executor.start_run();
-        let times = (self.sagas.host.wall_time(), Duration::ZERO);
+        let times = (self.sagas.engine.wall_time(), Duration::ZERO);
         let mut saga = Active::new(Arc::clone(id), definition, (number, input), times, machine);
         saga.start = Some(Start {
             fingerprint: definition.fingerprint,
@@ -303,7 +306,7 @@ impl SagaPartition {
             // The wall clock may have been set back since it has made the timer due.
             saga.advance(current.due);
         }
-        saga.advance(self.sagas.host.wall_time());
+        saga.advance(self.sagas.engine.wall_time());
         let outcome = saga.machine.outcome();
         let answer = match action {
             Action::Start(ref input) | Action::Run(ref input) => {
@@ -444,10 +447,9 @@ impl SagaPartition {
     fn query(&self, id: String, action: Action, reply: Caller) {
         let sagas = Arc::clone(&self.sagas);
         let keys = self.keys;
-        let ownership = self.ownership;
+        let shard = self.shard.clone();
         let stand_ins = Arc::clone(&self.stand_ins);
         let query = async move {
-            let host = &sagas.host;
             let mut size = 0;
             let mut has_room = |(key, value): &(Vec<u8>, Vec<u8>)| {
                 let has_room = size < PAGE_SIZE;
@@ -456,11 +458,11 @@ impl SagaPartition {
             };
             Ok(match action {
                 Action::Waiting(limit) => {
-                    let listed = list_waiting(&sagas, keys, ownership, &id, limit).await?;
+                    let listed = list_waiting(&sagas, keys, &shard, &id, limit).await?;
                     Answer::Sagas(listed)
                 }
                 Action::Records(keyspace, first) => {
-                    let page = host.scan(ownership, keys.records_from(keyspace, first), PAGE_LEN);
+                    let page = shard.scan(keys.records_from(keyspace, first), PAGE_LEN);
                     let mut records = Vec::new();
                     for (key, value) in page.await?.records.into_iter().take_while(&mut has_room) {
                         records.push((last_number(&key)?, value.into()));
@@ -468,8 +470,9 @@ impl SagaPartition {
                     Answer::Records(records)
                 }
                 _ => {
-                    let StoredSaga { outcome, log, .. } = keys.load(host, ownership, &id).await?;
-                    let is_whole = outcome.is_none_or(|it| host.wall_time() < it.history_until);
+                    let StoredSaga { outcome, log, .. } = keys.load(&shard, &id).await?;
+                    let is_whole =
+                        outcome.is_none_or(|it| sagas.engine.wall_time() < it.history_until);
                     let first = log.first().filter(|_| is_whole);
                     let start = first.and_then(|entry| entry.start.as_ref());
                     let stand_in = start.and_then(|it| stand_ins.get(&it.fingerprint));
@@ -481,7 +484,7 @@ impl SagaPartition {
         };
         self.events.push(Box::pin(async move {
             reply.send(query.await);
-            Event::Answered
+            Event::Ended
         }));
     }
 }
@@ -490,18 +493,15 @@ impl SagaPartition {
 async fn list_waiting(
     sagas: &SagaHost,
     keys: Keys,
-    ownership: Ownership,
+    shard: &OwnedShard,
     after: &str,
     limit: usize,
 ) -> Result<Vec<ActiveSaga>, Refusal> {
-    let (host, range) = (&sagas.host, keys.listed_after(WAITING, after));
-    let page = host
-        .scan(ownership, range, limit.clamp(1, PAGE_LEN))
-        .await?;
+    let range = keys.listed_after(WAITING, after);
+    let page = shard.scan(range, limit.clamp(1, PAGE_LEN)).await?;
     let mut listed = Vec::new();
     for records in page.records.chunks(INPUTS_PER_READ) {
-        let read_start =
-            |(key, _): &(Vec<u8>, _)| host.get(ownership, keys.entry(&Keys::listed(key), 0));
+        let read_start = |(key, _): &(Vec<u8>, _)| shard.get(keys.entry(&Keys::listed(key), 0));
         let reads: Vec<_> = records.iter().map(read_start).collect();
         for ((key, value), read) in records.iter().zip(reads) {
             let id = Keys::listed(key);

@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use super::wire::{SagaResult, Starter};
 use crate::durable::{
-    END, HostedType, Ownership, Position, Refusal, SAGAS, decode, millis, successor, system_time,
+    END, OwnedShard, Position, Refusal, SAGAS, decode, millis, successor, system_time,
 };
 use crate::saga::{Aborted, HistoryEvent, HistoryEventKind, WaitingStep};
 
@@ -211,28 +211,17 @@ impl Keys {
 
     /// Returns whether the saga `id` is stored. Unlike a scan, this needs only the filters of an
     /// LSM tree if it is not.
-    pub(super) async fn exists(
-        self,
-        host: &HostedType,
-        ownership: Ownership,
-        id: &str,
-    ) -> Result<bool, Refusal> {
-        let [outcome, start] =
-            [self.outcome(id), self.entry(id, 0)].map(|key| host.get(ownership, key));
+    pub(super) async fn exists(self, shard: &OwnedShard, id: &str) -> Result<bool, Refusal> {
+        let [outcome, start] = [self.outcome(id), self.entry(id, 0)].map(|key| shard.get(key));
         Ok(outcome.await?.is_some() || start.await?.is_some())
     }
 
     /// Reads the saga `id`, without the writes that are not acknowledged yet.
-    pub(super) async fn load(
-        self,
-        host: &HostedType,
-        ownership: Ownership,
-        id: &str,
-    ) -> Result<StoredSaga, Refusal> {
+    pub(super) async fn load(self, shard: &OwnedShard, id: &str) -> Result<StoredSaga, Refusal> {
         let mut saga = StoredSaga::default();
         let (outcome, failures) = (self.outcome(id), self.failures(id));
         let keys = outcome.clone()..successor(&failures);
-        for (key, value) in scan_all(host, ownership, keys).await? {
+        for (key, value) in scan_all(shard, keys).await? {
             if key == outcome {
                 saga.outcome = Some(decode(&value)?);
             } else if key == failures {
@@ -246,13 +235,12 @@ impl Keys {
 }
 
 pub(super) async fn scan_all(
-    host: &HostedType,
-    ownership: Ownership,
+    shard: &OwnedShard,
     mut keys: Range<Vec<u8>>,
 ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Refusal> {
     let mut records = Vec::new();
     loop {
-        let page = host.scan(ownership, keys.clone(), PAGE_LEN).await?;
+        let page = shard.scan(keys.clone(), PAGE_LEN).await?;
         records.extend(page.records);
         match records.last() {
             Some((last, _)) if page.has_more => keys.start = successor(last),

@@ -30,7 +30,7 @@ impl SagaPartition {
         action: Action,
         reply: Caller,
     ) -> Result<(), Refusal> {
-        saga.advance(self.sagas.host.wall_time());
+        saga.advance(self.sagas.engine.wall_time());
         let (mut record, mut answer) = (None, Answer::Done);
         match action {
             Action::Signal(name, value) => match accept_signal(saga, &name, value) {
@@ -86,7 +86,7 @@ impl SagaPartition {
             self.running_place(saga.place)
         } else {
             // Without room in memory, a timer that is due has the same effect.
-            Place::Waiting(self.position(self.sagas.host.wall_time().max(1)))
+            Place::Waiting(self.position(self.sagas.engine.wall_time().max(1)))
         };
         self.commit(
             saga,
@@ -98,7 +98,7 @@ impl SagaPartition {
 
     /// Counts and logs a saga that should run, and so stays in memory.
     pub(super) fn report_suspended(&mut self, id: &Arc<str>, reason: &str) {
-        if let Some(suppressed) = self.sagas.host.admit_warning("suspended") {
+        if let Some(suppressed) = self.sagas.engine.admit_warning("suspended") {
             let error = Denial::Suspended(reason.to_owned()).into_error(id);
             tracing::error!(suppressed, "{error}");
         }

@@ -1,0 +1,16 @@
+//! The progress of projections in each shard, and which items they handle next. It does no I/O.
+//!
+//! This folder owns the projections that this node runs, and their cursors. Its state is a
+//! [`ProjectionTable`](table::ProjectionTable).
+//!
+//! # Design
+//!
+//! A projection has a *cursor* in each shard, which the shard's owner advances and stores with its
+//! other writes. So projections are spread and fenced like the entities, and the retention sees
+//! them without coordination. In exactly-once mode the offset in the user's database decides, and
+//! the cursor is a copy that is never ahead of it.
+
+pub(super) mod progress;
+mod recent;
+pub(super) mod rounds;
+pub(super) mod table;

@@ -1,0 +1,119 @@
+//! [`RecentItems`]: the latest items of each shard, until the projections have handled them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+use crate::durable::invariant::{Violation, ensure};
+use crate::durable::shard::feed::{Item, MAX_PAGE_SIZE};
+
+/// The number of items for which an emptied shard keeps its memory.
+const KEPT_CAPACITY: usize = 8;
+
+#[derive(Default)]
+pub(crate) struct RecentItems {
+    shards: BTreeMap<u32, ShardItems>,
+    size: usize,
+}
+
+/// Consecutive items, which may not be durable yet.
+#[derive(Default)]
+struct ShardItems {
+    /// The offset of the first one.
+    start: u64,
+    items: VecDeque<Item>,
+    size: usize,
+}
+
+fn memory_of(item: &Item) -> usize {
+    size_of::<Item>() + item.entity.len() + item.size()
+}
+
+impl ShardItems {
+    /// Drops the oldest items while `must_drop` says so, and returns their size.
+    fn drop_while(&mut self, must_drop: impl Fn(&Self) -> bool) -> usize {
+        let before = self.size;
+        while must_drop(self)
+            && let Some(item) = self.items.pop_front()
+        {
+            self.start += 1;
+            self.size -= memory_of(&item);
+        }
+        if self.items.is_empty() {
+            self.items.shrink_to(KEPT_CAPACITY);
+        }
+        before - self.size
+    }
+}
+
+impl RecentItems {
+    /// Adds the `items` at `offset` of `shard`, which is one of `shards`. Half of the `limit` is
+    /// divided among them, so that one whose projection is stuck cannot take all.
+    pub(crate) fn push(
+        &mut self,
+        shard: u32,
+        offset: u64,
+        items: Vec<Item>,
+        limit: usize,
+        shards: usize,
+    ) {
+        let shard = self.shards.entry(shard).or_default();
+        let others = self.size - shard.size;
+        if shard.start + shard.items.len() as u64 != offset {
+            *shard = ShardItems {
+                start: offset,
+                ..ShardItems::default()
+            };
+        }
+        shard.size += items.iter().map(memory_of).sum::<usize>();
+        shard.items.extend(items);
+        let share = (limit / 2 / shards.max(1)).min(limit.saturating_sub(others));
+        let allowed = (limit / 2).saturating_sub(others).max(share);
+        shard.drop_while(|it| it.size > allowed);
+        self.size = others + shard.size;
+    }
+
+    /// Returns the first of the items at `offsets`, or none if that is not here.
+    pub(crate) fn get(&self, shard: u32, offsets: &Range<u64>) -> Vec<Item> {
+        let Some(shard) = self
+            .shards
+            .get(&shard)
+            .filter(|it| it.start <= offsets.start)
+        else {
+            return Vec::new();
+        };
+        let items = shard
+            .items
+            .iter()
+            .take((offsets.end - shard.start) as usize);
+        let mut size = 0;
+        let fits = |item: &&Item| {
+            let fits = size < MAX_PAGE_SIZE;
+            size += item.size();
+            fits
+        };
+        items
+            .skip((offsets.start - shard.start) as usize)
+            .take_while(fits)
+            .cloned()
+            .collect()
+    }
+
+    /// Drops the items of `shard` before `offset`.
+    pub(super) fn release(&mut self, shard: u32, offset: u64) {
+        if let Some(shard) = self.shards.get_mut(&shard) {
+            self.size -= shard.drop_while(|it| it.start < offset);
+        }
+    }
+
+    pub(super) fn remove_shard(&mut self, shard: u32) {
+        self.size -= self.shards.remove(&shard).map_or(0, |it| it.size);
+    }
+
+    pub(super) fn check_invariants(&self) -> Result<(), Violation> {
+        let sizes = self.shards.values().map(|shard| shard.size);
+        ensure(
+            sizes.sum::<usize>() == self.size,
+            "the size of the recent items is that of their shards",
+        )
+    }
+}

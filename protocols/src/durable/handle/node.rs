@@ -1,0 +1,38 @@
+//! [`NodeContext`]: what the engines of all types on one node share.
+
+use std::sync::{Arc, OnceLock};
+
+use greenroom::System;
+
+use super::writer_queue::WriterQueue;
+use crate::durable::partitions::Partitions;
+use crate::durable::store::EntityStore;
+use crate::sharding::Sharding;
+
+/// Receives the description of an invariant that does not hold.
+type ViolationObserver = dyn Fn(String) + Send + Sync;
+
+pub(crate) struct NodeContext {
+    pub(crate) system: System,
+    pub(crate) sharding: Sharding,
+    pub(crate) store: Arc<dyn EntityStore>,
+    pub(crate) partitions: Partitions,
+    /// One for each partition.
+    pub(crate) writer_queues: Vec<WriterQueue>,
+    /// The engines check their invariants only if it is set.
+    pub(crate) on_violation: OnceLock<Box<ViolationObserver>>,
+}
+
+impl NodeContext {
+    pub(crate) fn new(system: &System, sharding: &Sharding, store: Arc<dyn EntityStore>) -> Self {
+        let partitions = Partitions::new(&*store, sharding.shard_count());
+        Self {
+            system: system.clone(),
+            sharding: sharding.clone(),
+            store,
+            writer_queues: partitions.defaults(),
+            partitions,
+            on_violation: OnceLock::new(),
+        }
+    }
+}

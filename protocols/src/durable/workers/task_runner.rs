@@ -1,0 +1,415 @@
+//! [`TaskRunner`]: reads the stored tasks of one type, and attempts them.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{AbortRegistration, Abortable, OptionFuture};
+use greenroom::codec::CodecError;
+use greenroom::panic::catch_panic;
+use greenroom_resilience::deadline::Deadline;
+use tokio::time::{sleep, sleep_until, timeout};
+use tracing::field::Empty;
+use tracing::{Span, info_span};
+
+use super::waiting::{RETRY_DELAYS, delay_until};
+use crate::durable::attempt::{AttemptFuture, StepError, Task, TaskKind};
+use crate::durable::effects::Wakeup;
+use crate::durable::engine::{AttemptResult, Engine, Jobs, Lease};
+use crate::durable::handle::{OwnedShard, SharedEngine};
+use crate::durable::router::Router;
+use crate::durable::store::Page;
+use crate::durable::store::records::decode;
+use crate::durable::store::task_records::{StoredTask, TaskKey, TaskSummary};
+use crate::durable::task::retries::Setback;
+use crate::durable::task::table::{Job, LaneRead};
+use crate::durable::wire::{AttemptEnd, DEFAULT_TIMEOUT, Refusal, Request, Sequel, TARGET};
+use crate::host::Retry;
+
+/// The fewest records in a page while the lanes of a shard are sought.
+const MIN_PAGE_LEN: usize = 2;
+
+/// The most records in such a page.
+const MAX_PAGE_LEN: usize = 256;
+
+/// The number of failed attempts from which a task is logged.
+const QUIET_ATTEMPTS: u32 = 5;
+
+/// Decodes the arguments of a task, and returns an attempt of it. It runs user code.
+pub(crate) type StartAttempt =
+    dyn Fn(&StoredTask, Task) -> Result<AttemptFuture, CodecError> + Send + Sync;
+
+/// The result of an attempt that has succeeded, unless that cannot be encoded.
+type EncodedResult = Result<Vec<u8>, CodecError>;
+
+pub(crate) struct TaskRunner {
+    engine: Arc<SharedEngine>,
+    router: Arc<Router>,
+    kinds: Vec<TaskKind>,
+    start_attempt: Box<StartAttempt>,
+}
+
+/// Ends the jobs together with the entity type.
+struct CloseOnDrop<'a>(&'a SharedEngine);
+
+impl Drop for CloseOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.update(Engine::close_tasks);
+    }
+}
+
+impl TaskRunner {
+    pub(crate) fn new(
+        engine: &Arc<SharedEngine>,
+        router: &Arc<Router>,
+        kinds: Vec<TaskKind>,
+        start_attempt: Box<StartAttempt>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            engine: Arc::clone(engine),
+            router: Arc::clone(router),
+            kinds,
+            start_attempt,
+        })
+    }
+
+    pub(crate) async fn run(self: Arc<Self>) -> Infallible {
+        let _guard = CloseOnDrop(&self.engine);
+        let sharding = &self.engine.node.sharding;
+
+        loop {
+            let mut moved = pin!(sharding.routes_changed());
+            let mut expiry = pin!(sleep_until(sharding.lease_expiry()));
+
+            let epochs = sharding.owned_epochs(self.engine.name());
+            self.engine.update(|engine| engine.on_leases(&epochs));
+            let lease = if epochs.iter().any(Option::is_some) {
+                Lease::Held
+            } else {
+                Lease::Lapsed
+            };
+
+            // Until the leases may have changed.
+            loop {
+                let delay = self.spawn_jobs(lease);
+                tokio::select! {
+                    biased;
+                    () = &mut moved => break,
+                    () = &mut expiry, if lease == Lease::Held => break,
+                    () = self.engine.woken(Wakeup::TaskRunner) => {}
+                    Some(()) = OptionFuture::from(delay.map(sleep)) => {}
+                }
+            }
+        }
+    }
+
+    /// Returns the time until more may be due.
+    fn spawn_jobs(self: &Arc<Self>, lease: Lease) -> Option<Duration> {
+        let now = self.engine.wall_time();
+        let Jobs { jobs, wake_at } = self.engine.update(|engine| engine.poll_jobs(now, lease));
+
+        let system = &self.engine.node.system;
+        let shard = |ownership| OwnedShard::new(&self.engine, ownership);
+        for job in jobs {
+            let runner = Arc::clone(self);
+            match job {
+                Job::Discover(ownership) => system.spawn_task(runner.discover(shard(ownership))),
+                Job::Read(read) => system.spawn_task(runner.read_lane(shard(read.ownership), read)),
+                Job::Attempt(ownership, task, stop) => {
+                    system.spawn_task(runner.attempt(shard(ownership), task, stop))
+                }
+            };
+        }
+
+        wake_at.map(|due| delay_until(due, now))
+    }
+
+    fn kind(&self, name: &str) -> Option<&TaskKind> {
+        self.kinds.iter().find(|kind| kind.name == name)
+    }
+
+    /// Returns whether the jobs in `shard` should continue.
+    fn runs_tasks(&self, shard: &OwnedShard) -> bool {
+        self.engine
+            .read(|engine| engine.runs_tasks(shard.ownership))
+    }
+
+    fn log_error(&self, what: &'static str, refusal: &Refusal) {
+        if let Refusal::Failed(error) = refusal
+            && let Some(suppressed) = self.engine.admit_warning(what)
+        {
+            let entity_type = &**self.engine.name();
+            tracing::error!(entity_type, error, suppressed, "{what}");
+        }
+    }
+}
+
+// Reads.
+impl TaskRunner {
+    /// Finds the first task of each lane. It jumps over the rest, so a long lane delays no other.
+    async fn discover(self: Arc<Self>, shard: OwnedShard) {
+        let mut retry = Retry::new(RETRY_DELAYS, &self.engine.node.system);
+        let mut keys = TaskKey::all();
+        let mut page_len = MIN_PAGE_LEN;
+
+        while self.runs_tasks(&shard) {
+            let page = shard.scan(keys.clone(), page_len).await;
+            let has_more = page.and_then(|page| {
+                let lanes = self.add_lanes(&shard, &page, &mut keys.start)?;
+                page_len = (4 * lanes).clamp(MIN_PAGE_LEN, MAX_PAGE_LEN);
+                Ok(page.has_more)
+            });
+
+            match has_more {
+                Ok(true) => retry.reset(),
+                Ok(false) => {
+                    let ownership = shard.ownership;
+                    return self
+                        .engine
+                        .update(|engine| engine.on_tasks_discovered(ownership));
+                }
+                Err(refusal) => {
+                    self.log_error("cannot read tasks; retrying", &refusal);
+                    retry.wait().await;
+                }
+            }
+        }
+    }
+
+    /// Passes the tasks of `page` to the engine, and moves `next_key` past their lanes. Returns the
+    /// number of those.
+    fn add_lanes(
+        &self,
+        shard: &OwnedShard,
+        page: &Page,
+        next_key: &mut Vec<u8>,
+    ) -> Result<usize, Refusal> {
+        let now = self.engine.wall_time();
+        let mut lanes = 0;
+        for (key, _) in &page.records {
+            let task = TaskKey::decode(key)?;
+            if *key >= *next_key {
+                lanes += 1;
+            }
+            *next_key = task.and_later().end;
+
+            self.engine
+                .update(|engine| engine.on_task_found(now, shard.ownership, task));
+            if self.kind(task.kind).is_none() {
+                let error = Refusal::Failed(format!("this release has no task `{}`", task.kind));
+                self.log_error("stored tasks wait for another release", &error);
+            }
+        }
+
+        Ok(lanes)
+    }
+
+    async fn read_lane(self: Arc<Self>, shard: OwnedShard, read: LaneRead) {
+        let Err(refusal) = self.try_read_lane(&shard, &read).await else {
+            return;
+        };
+        self.log_error("cannot read tasks; retrying", &refusal);
+
+        let now = self.engine.wall_time();
+        self.engine
+            .update(|engine| engine.on_lane_failed(now, &read));
+        sleep(*RETRY_DELAYS.end()).await;
+
+        let now = self.engine.wall_time();
+        self.engine
+            .update(|engine| engine.on_task_found(now, read.ownership, read.first()));
+    }
+
+    async fn try_read_lane(&self, shard: &OwnedShard, read: &LaneRead) -> Result<(), Refusal> {
+        let page = shard.scan(read.first().and_later(), 2 * read.slots).await?;
+        let tasks = page.records.iter().map(|(_, value)| decode(value));
+        let tasks: VecDeque<StoredTask> = tasks.collect::<Result<_, _>>()?;
+
+        let last = tasks.back().filter(|_| page.has_more);
+        let rest = last.map(|task| task.summary.position.successor());
+
+        let now = self.engine.wall_time();
+        self.engine
+            .update(|engine| engine.on_lane_read(now, read, tasks, rest));
+        Ok(())
+    }
+}
+
+// Attempts.
+impl TaskRunner {
+    /// Makes one attempt of `task`, which has a slot, and has its entity store the end.
+    async fn attempt(
+        self: Arc<Self>,
+        shard: OwnedShard,
+        task: Arc<StoredTask>,
+        stop: AbortRegistration,
+    ) {
+        let summary = &task.summary;
+        let kind = self.kind(&summary.kind);
+        let kind = kind.expect("only known kinds get a slot");
+
+        let span = self.span(&task);
+        let mut call = Box::pin(Abortable::new(self.call(&shard, kind, &task, &span), stop));
+        // User code can also panic when it is dropped, at its timeout or after an interruption.
+        let result = poll_fn(|cx| match catch_panic(|| call.as_mut().poll(cx)) {
+            Ok(poll) => poll.map(|result| result.unwrap_or(Err(Setback::Interrupted))),
+            Err(panic) => Poll::Ready(Err(Setback::Failed(panic.into()))),
+        });
+        let result = result.await;
+        drop(catch_panic(move || drop(call)));
+        self.log_attempt(summary, &result, span);
+
+        let counted = match result {
+            Ok(_) => AttemptResult::Succeeded,
+            Err(Setback::Interrupted) => AttemptResult::Interrupted,
+            Err(_) => AttemptResult::Failed,
+        };
+        self.engine
+            .update(|engine| engine.on_attempt_ended(summary, counted));
+
+        let end = AttemptEnd {
+            owner: shard.ownership.owner,
+            task: Arc::clone(&task),
+            sequel: self.sequel(kind, &task, result),
+        };
+        self.store_end(&shard, Arc::new(end)).await;
+        self.engine
+            .update(|engine| engine.on_attempt_stored(summary));
+    }
+
+    /// Calls the method of `task`.
+    async fn call(
+        &self,
+        shard: &OwnedShard,
+        kind: &TaskKind,
+        task: &StoredTask,
+        span: &Span,
+    ) -> Result<EncodedResult, Setback> {
+        let attempt = task.summary.next_attempt(self.engine.name());
+        let mut call = (self.start_attempt)(task, attempt).map_err(Setback::Undecodable)?;
+
+        let call = poll_fn(|cx| {
+            // Checked each time, because a paused process can get here before anything else.
+            if shard.check_lease().is_err() {
+                return Poll::Ready(Err(Setback::Interrupted));
+            }
+            span.in_scope(|| call.as_mut().poll(cx))
+                .map_err(Setback::Failed)
+        });
+
+        let limit = kind.attempt_timeout;
+        match timeout(limit, Deadline::after(limit).scope(call)).await {
+            Ok(result) => result,
+            Err(_) => Err(Setback::Failed(StepError::Unknown(format!(
+                "the attempt has exceeded `attempt_timeout` ({limit:?})"
+            )))),
+        }
+    }
+
+    fn sequel(
+        &self,
+        kind: &TaskKind,
+        task: &StoredTask,
+        result: Result<EncodedResult, Setback>,
+    ) -> Sequel {
+        match (result, &task.callback) {
+            (Ok(value), Some(callback)) => {
+                Sequel::End(self.engine.settings.limit_result(callback, value))
+            }
+            (Ok(_), None) => Sequel::End(Ok(Bytes::new())),
+            (Err(setback), _) => {
+                if let Setback::Undecodable(error) = &setback {
+                    self.log_error("cannot decode a task; retrying", &error.clone().into());
+                }
+
+                let random = self.engine.node.system.random();
+                setback.sequel(kind, task, self.engine.wall_time(), random)
+            }
+        }
+    }
+
+    /// Sends `end` to the entity of its task, until that has stored it or the shard is lost.
+    async fn store_end(&self, shard: &OwnedShard, end: Arc<AttemptEnd>) {
+        let mut retry = Retry::new(RETRY_DELAYS, &self.engine.node.system);
+        let entity = &end.task.summary.entity;
+        // The entity may run the handler of the outcome before it answers.
+        let patience = self.engine.config().attempt_timeout;
+        let patience = patience.saturating_add(DEFAULT_TIMEOUT);
+
+        while self.runs_tasks(shard) {
+            let request = |reply| Request::EndAttempt(Arc::clone(&end), reply);
+            let stored = self
+                .router
+                .ask(self.engine.name(), entity, patience, request);
+            let Err(unanswered) = stored.await else {
+                return;
+            };
+
+            let what = "cannot store the end of an attempt; retrying";
+            self.log_error(what, &unanswered.refusal);
+            retry.wait().await;
+        }
+    }
+
+    fn span(&self, task: &StoredTask) -> Span {
+        let tracer = self.engine.node.system.tracer();
+        if !tracer.is_enabled() {
+            return Span::none();
+        }
+
+        let entity_type = &**self.engine.name();
+        let summary = &task.summary;
+        let span = info_span!(
+            parent: None, "task",
+            entity_type, key = &*summary.entity, task = summary.name,
+            attempt = summary.attempts.saturating_add(1),
+            otel.name = format!("{entity_type} {}", summary.kind), otel.status_description = Empty
+        );
+        tracer.set_parent(&span, task.cause);
+        span
+    }
+
+    /// Logs the end of an attempt, and ends its `span`.
+    fn log_attempt(&self, task: &TaskSummary, result: &Result<EncodedResult, Setback>, span: Span) {
+        let entity_type = &**self.engine.name();
+        let key = &*task.entity;
+        let attempts = task.attempts.saturating_add(1);
+
+        let outcome = match result {
+            Ok(_) => "succeeds",
+            Err(Setback::Failed(StepError::Refused(_))) => "is refused",
+            Err(Setback::Failed(_) | Setback::Undecodable(_)) => "fails",
+            Err(Setback::Interrupted) => "is interrupted",
+        };
+        tracing::trace!(
+            target: TARGET,
+            entity_type, key, kind = "task", handler = &*task.kind, attempts, outcome,
+            "an attempt of a task has ended"
+        );
+
+        if let Err(Setback::Failed(error)) = result {
+            let error = error.text();
+            span.record("otel.status_description", error);
+
+            if attempts >= QUIET_ATTEMPTS
+                && let Some(suppressed) = self.engine.admit_warning("task")
+            {
+                tracing::warn!(
+                    entity_type,
+                    key,
+                    task = task.name,
+                    attempts,
+                    error,
+                    suppressed,
+                    "a task keeps failing"
+                );
+            }
+        }
+        drop(span);
+    }
+}
