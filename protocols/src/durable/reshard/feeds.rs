@@ -73,21 +73,24 @@ impl Feeds {
 
     /// Starts the new feeds, once all old heads and cursors are known.
     pub(super) fn begin(&mut self) -> Result<(), Failure> {
-        let (old_count, new_count) = (self.old.len(), self.new.len());
+        let old_count = self.old.len();
+        let new_count = self.new.len();
+
         let mut generations = BTreeMap::new();
         for (shard, old) in self.old.iter_mut().enumerate() {
             old.next = old.head.feed_start;
             self.generation = self.generation.max(old.head.generation + 1);
+
             // Any of them may lack deleted items, which a rebuild must know.
             let successors = &mut self.new[overlap(shard, old_count, new_count)];
             let share = old.head.feed_start.div_ceil(successors.len() as u64);
-            successors
-                .iter_mut()
-                .for_each(|it| it.offsets.start += share);
+            for successor in successors {
+                successor.offsets.start += share;
+            }
+
             for (name, cursor) in &old.cursors {
-                if *generations.entry(name.clone()).or_insert(cursor.generation)
-                    != cursor.generation
-                {
+                let generation = *generations.entry(name.clone()).or_insert(cursor.generation);
+                if generation != cursor.generation {
                     return Err(Failure::message(format!(
                         "a rebuild of the projection {name:?} has reached only some shards; repeat \
                          it on the old cluster, and export again"
@@ -95,26 +98,16 @@ impl Feeds {
                 }
             }
         }
+
         for (shard, new) in self.new.iter_mut().enumerate() {
             new.offsets.end = new.offsets.start;
+
+            let predecessors = &self.old[overlap(shard, new_count, old_count)];
             for (name, &generation) in &generations {
-                let mut cursor = StoredCursor {
-                    generation,
-                    offset: new.offsets.start,
-                    ..StoredCursor::default()
-                };
-                for old in &self.old[overlap(shard, new_count, old_count)] {
-                    let stored = old.cursors.get(name).cloned().unwrap_or_default();
-                    cursor.is_paused |= stored.is_paused;
-                    cursor.error = cursor.error.or(stored.error);
-                    // It has missed deleted items, which must still be reported.
-                    if stored.offset < old.head.feed_start {
-                        cursor.offset = 0;
-                    }
-                }
-                new.cursors.push(cursor);
+                new.add_cursor(name, generation, predecessors);
             }
         }
+
         self.projections = generations.into_keys().collect();
         Ok(())
     }
@@ -126,8 +119,10 @@ impl Feeds {
         value: &[u8],
         emit: &mut Emit<'_>,
     ) -> Result<(), Failure> {
-        let mut entries = decode_feed_row(key, value)?.into_iter();
-        entries.try_for_each(|(offset, entry)| self.move_entry(shard, offset, entry, emit))
+        for (offset, entry) in decode_feed_row(key, value)? {
+            self.move_entry(shard, offset, entry, emit)?;
+        }
+        Ok(())
     }
 
     /// Moves the entries in the tails, which follow all rows, and completes the new feeds.
@@ -135,14 +130,17 @@ impl Feeds {
         for (shard, index) in (0..).zip(0..self.old.len()) {
             let old = &mut self.old[index];
             old.check_reached(shard, old.head.rows_end)?;
+
             let tail = std::mem::take(&mut old.tail);
             for (offset, entry) in feed_entries(&tail, old.head.rows_end) {
                 self.move_entry(shard, offset, entry, emit)?;
             }
         }
-        (0..)
-            .zip(&mut self.new)
-            .try_for_each(|(shard, new)| new.end_row(shard, emit))
+
+        for (shard, new) in (0..).zip(&mut self.new) {
+            new.end_row(shard, emit)?;
+        }
+        Ok(())
     }
 
     /// Moves the entry at `offset`, in parts that each projection has handled fully or not at all.
@@ -154,27 +152,25 @@ impl Feeds {
         emit: &mut Emit<'_>,
     ) -> Result<(), Failure> {
         let new_shard = self.new_shard_of(entry.entity);
-        let (old, new) = (
-            &mut self.old[shard as usize],
-            &mut self.new[new_shard as usize],
-        );
+        let old = &mut self.old[shard as usize];
+        let new = &mut self.new[new_shard as usize];
         old.check_reached(shard, offset)?;
+
         let earlier = match entry.provenance {
             [] => Provenance::default(),
             encoded => decode(encoded)?,
         };
+
         let end = offset + entry.len();
         while old.next < end {
             let start = old.next;
-            let stops = old.cursors.values().map(|it| it.offset);
-            old.next = stops.filter(|it| *it > start).fold(end, u64::min);
+            old.next = old.end_of_part(start, end);
             let len = old.next - start;
+
             let mut provenance = earlier.after(start - offset);
             provenance.handled_by.clear();
             for ((mark, name), cursor) in (0..).zip(&self.projections).zip(&mut new.cursors) {
-                let is_handled = old.cursors.get(name).is_some_and(|it| {
-                    start < it.offset || earlier.is_handled(it.imported.as_deref())
-                });
+                let is_handled = old.has_handled(name, start, &earlier);
                 if is_handled && cursor.offset == new.offsets.end {
                     cursor.offset += len;
                 } else if is_handled {
@@ -182,8 +178,12 @@ impl Feeds {
                 }
             }
             new.offsets.end += len;
+
+            // Only a projection that has yet to pass the part needs its provenance.
+            let mut cursors = new.cursors.iter();
+            let is_awaited = cursors.any(|cursor| cursor.offset < new.offsets.end);
             let mut encoded = Vec::new();
-            if new.cursors.iter().any(|it| it.offset < new.offsets.end) {
+            if is_awaited {
                 let feed_id = feed_id(old.head.layout, shard);
                 provenance.origins.push(Origin {
                     feed_id,
@@ -191,6 +191,7 @@ impl Feeds {
                 });
                 encoded = encode(&provenance);
             }
+
             let is_deletion = entry.is_deletion && old.next == end;
             let part = FeedEntry {
                 first: entry.first + (start - offset),
@@ -202,6 +203,7 @@ impl Feeds {
             encode_into(&part, &mut new.row);
             new.time = new.time.max(entry.time);
         }
+
         if new.row.len() >= ROW_SIZE {
             new.end_row(new_shard, emit)?;
         }
@@ -218,10 +220,13 @@ impl Feeds {
 
     /// Emits the heads and the cursors.
     pub(super) fn finish(&self, emit: &mut Emit<'_>) -> Result<(), Failure> {
-        let heads: Vec<_> = self.old.iter().map(|it| &it.head).collect();
-        let forgotten_until = heads.iter().filter_map(|it| it.forgotten_until).max();
+        let heads: Vec<_> = self.old.iter().map(|old| &old.head).collect();
+        let forgotten_until = heads.iter().filter_map(|head| head.forgotten_until).max();
+
         // Not a counter, because one export can be imported with several numbers of shards.
-        let layout = (digest(&encode(&(&heads, self.new.len())))[0] >> 33) as u32 | 1;
+        let [hash, _] = digest(&encode(&(&heads, self.new.len())));
+        let layout = (hash >> 33) as u32 | 1;
+
         for (shard, new) in (0..).zip(&self.new) {
             let head = StoredHead {
                 format: FORMAT,
@@ -232,8 +237,9 @@ impl Feeds {
                 layout,
             };
             emit(shard, &ShardKey::Head.encode(), &encode(&head))?;
-            for ((mark, name), mut cursor) in (0..).zip(&self.projections).zip(new.cursors.clone())
-            {
+
+            let projections = (0..).zip(&self.projections);
+            for ((mark, name), mut cursor) in projections.zip(new.cursors.clone()) {
                 cursor.imported = Some(Arc::new(ImportedCursor {
                     mark,
                     offset: cursor.offset,
@@ -249,15 +255,18 @@ impl Feeds {
     /// Returns the [`ImportedCursor::senders`] of the projection `name` in the new `shard`.
     fn senders(&self, shard: u32, name: &str) -> BTreeSet<u32> {
         let predecessors = &self.old[overlap(shard as usize, self.new.len(), self.old.len())];
+
+        // The shards that the predecessors have themselves waited for since an earlier import.
         let cursors = predecessors
             .iter()
-            .filter_map(|it| it.cursors.get(name)?.imported.as_ref());
+            .filter_map(|old| old.cursors.get(name)?.imported.as_ref());
         let awaited = cursors
-            .flat_map(|it| &it.senders)
-            .filter_map(|it| self.old.get(*it as usize));
+            .flat_map(|cursor| &cursor.senders)
+            .filter_map(|sender| self.old.get(*sender as usize));
+
         let shards = predecessors.iter().chain(awaited);
         shards
-            .filter_map(|it| it.senders.get(name))
+            .filter_map(|old| old.senders.get(name))
             .flatten()
             .copied()
             .collect()
@@ -266,16 +275,51 @@ impl Feeds {
 
 impl OldShard {
     fn check_reached(&self, shard: u32, offset: u64) -> Result<(), Failure> {
-        match self.next {
-            next if next < offset => {
-                Err(format!("item {next} of the feed of shard {shard} is missing").into())
-            }
-            _ => Ok(()),
+        let next = self.next;
+        if next < offset {
+            return Err(format!("item {next} of the feed of shard {shard} is missing").into());
         }
+        Ok(())
+    }
+
+    /// Returns the offset of the first cursor after `start`, but at most `end`.
+    fn end_of_part(&self, start: u64, end: u64) -> u64 {
+        let stops = self.cursors.values().map(|cursor| cursor.offset);
+        stops.filter(|stop| *stop > start).fold(end, u64::min)
+    }
+
+    /// Returns whether the projection `name` has handled the item at `offset`, in this feed or
+    /// before an earlier import.
+    fn has_handled(&self, name: &str, offset: u64, provenance: &Provenance) -> bool {
+        self.cursors.get(name).is_some_and(|cursor| {
+            offset < cursor.offset || provenance.is_handled(cursor.imported.as_deref())
+        })
     }
 }
 
 impl NewShard {
+    /// Adds the cursor of the projection `name`, which combines those in `predecessors`.
+    fn add_cursor(&mut self, name: &str, generation: u64, predecessors: &[OldShard]) {
+        let mut cursor = StoredCursor {
+            generation,
+            offset: self.offsets.start,
+            ..StoredCursor::default()
+        };
+
+        for old in predecessors {
+            let stored = old.cursors.get(name).cloned().unwrap_or_default();
+            cursor.is_paused |= stored.is_paused;
+            cursor.error = cursor.error.or(stored.error);
+
+            // It has missed deleted items, which must still be reported.
+            if stored.offset < old.head.feed_start {
+                cursor.offset = 0;
+            }
+        }
+
+        self.cursors.push(cursor);
+    }
+
     fn end_row(&mut self, shard: u32, emit: &mut Emit<'_>) -> Result<(), Failure> {
         if !self.row.is_empty() {
             emit(shard, &feed_row(self.offsets.end), &self.row)?;

@@ -12,7 +12,7 @@ use crate::durable::schedule::MAX_MILLIS;
 use crate::durable::shard::queue::projection_of;
 use crate::durable::store::record_kind::RecordKind;
 use crate::durable::store::records::{
-    Position, Queued, ShardKey, StoredParked, TailEntry, decode, encode,
+    MessageId, Position, Queued, ShardKey, StoredParked, TailEntry, decode, encode,
 };
 use crate::durable::store::task_records::TaskSummary;
 
@@ -67,11 +67,15 @@ impl Resharder {
             _ => Pass::Rest,
         };
         self.enter(pass, emit)?;
-        if std::mem::replace(&mut self.shard, shard) != shard {
+
+        if shard != self.shard {
+            self.shard = shard;
+
             // Those that are left have outlived their messages.
             self.retries.clear();
             self.starts.clear();
         }
+
         let old = &mut self.feeds.old[shard as usize];
         match kind {
             RecordKind::Shard(ShardKey::Tail) => old.tail = value.to_vec(),
@@ -89,11 +93,11 @@ impl Resharder {
                 emit(self.shard_of_entity(&parked.sender)?, key, value)?;
             }
             RecordKind::Shard(ShardKey::Queue(position)) => {
-                self.move_queued(position, value, emit)?
+                self.move_queued(position, value, emit)?;
             }
             RecordKind::FeedRow => self.feeds.move_row(shard, key, value, emit)?,
             RecordKind::Entity(_) | RecordKind::Saga(_) => {
-                emit(self.shard_of_key(key)?, key, value)?
+                emit(self.shard_of_key(key)?, key, value)?;
             }
             RecordKind::Task => {
                 let task: TaskSummary = decode(value)?;
@@ -120,27 +124,37 @@ impl Resharder {
         if pass < previous {
             return Err(Failure::message("the records are out of order"));
         }
+
         if previous == Pass::Progress && pass > previous {
             self.feeds.begin()?;
         }
         if pass == Pass::Rest && pass > previous {
             for shard in 0..self.feeds.old.len() {
-                let (mut keys, mut last_due) = (Vec::new(), 1);
-                for entry in TailEntry::decode_all(&self.feeds.old[shard].tail) {
-                    match entry? {
-                        TailEntry::Expiry { due, key } => {
-                            keys.push(Bytes::copy_from_slice(key));
-                            last_due = due.clamp(last_due, MAX_MILLIS);
-                        }
-                        TailEntry::Feed(_) | TailEntry::Reply { .. } => {}
-                    }
-                }
-                self.shard = shard as u32;
-                self.move_expiry(last_due, keys, emit)?;
+                self.move_tail_expiries(shard, emit)?;
             }
             self.feeds.move_tails(emit)?;
         }
         Ok(())
+    }
+
+    /// Moves the expiries in the tail of the old `shard` to the queues, at the latest due time.
+    fn move_tail_expiries(&mut self, shard: usize, emit: &mut Emit<'_>) -> Result<(), Failure> {
+        let mut keys = Vec::new();
+        // A due time of 0 would be that of a message.
+        let mut last_due = 1;
+
+        for entry in TailEntry::decode_all(&self.feeds.old[shard].tail) {
+            match entry? {
+                TailEntry::Expiry { due, key } => {
+                    keys.push(Bytes::copy_from_slice(key));
+                    last_due = due.clamp(last_due, MAX_MILLIS);
+                }
+                TailEntry::Feed(_) | TailEntry::Reply { .. } => {}
+            }
+        }
+
+        self.shard = shard as u32;
+        self.move_expiry(last_due, keys, emit)
     }
 
     fn move_queued(
@@ -156,6 +170,7 @@ impl Resharder {
                 if let Some(retry) = self.retries.remove(&position) {
                     emit(shard, &ShardKey::Retry(position).encode(), &retry)?;
                 }
+
                 if to.start_mark(position).is_some() {
                     self.starts.insert(position, shard);
                 }
@@ -163,17 +178,15 @@ impl Resharder {
                     let senders = &mut self.feeds.old[self.shard as usize].senders;
                     senders.entry(name.to_owned()).or_default().insert(shard);
                 }
+
                 emit(shard, &key, value)
             }
             Queued::Expiry(keys) => self.move_expiry(position.due, keys, emit),
             Queued::ListExpiry(prefix, _) => emit(self.shard_of_key(&prefix)?, &key, value),
             Queued::Trim(mut trim) => {
                 self.feeds.postpone(&mut trim);
-                emit(
-                    self.shard_of_entity(&trim.entity)?,
-                    &key,
-                    &encode(&Queued::Trim(trim)),
-                )
+                let shard = self.shard_of_entity(&trim.entity)?;
+                emit(shard, &key, &encode(&Queued::Trim(trim)))
             }
         }
     }
@@ -187,11 +200,18 @@ impl Resharder {
     ) -> Result<(), Failure> {
         let mut parts = BTreeMap::<_, Vec<_>>::new();
         for key in keys {
-            parts.entry(self.shard_of_key(&key)?).or_default().push(key);
+            let shard = self.shard_of_key(&key)?;
+            parts.entry(shard).or_default().push(key);
         }
+
         for (shard, keys) in parts {
             self.created += 1;
-            let key = ShardKey::Queue([due, self.feeds.generation, self.created].into()).encode();
+            let id = MessageId {
+                generation: self.feeds.generation,
+                counter: self.created,
+            };
+
+            let key = ShardKey::Queue(Position { due, id }).encode();
             emit(shard, &key, &encode(&Queued::Expiry(keys)))?;
         }
         Ok(())
@@ -207,13 +227,11 @@ impl Resharder {
 
     /// Fails unless `entity` was in the current shard, because the record is then not understood.
     fn shard_of_entity(&self, entity: &str) -> Result<u32, Failure> {
-        if shard_of(entity, self.feeds.old.len() as u32) != self.shard {
-            return Err(format!(
-                "a record of {entity:?} does not belong in shard {}",
-                self.shard
-            )
-            .into());
+        let shard = self.shard;
+        if shard_of(entity, self.feeds.old.len() as u32) != shard {
+            return Err(format!("a record of {entity:?} does not belong in shard {shard}").into());
         }
+
         Ok(self.feeds.new_shard_of(entity))
     }
 }

@@ -90,6 +90,7 @@ impl Model {
         changes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     ) -> ShardWrite {
         self.sequence += 1;
+
         for keys in &deleted_ranges {
             self.records.retain(|key, _| !keys.contains(key));
         }
@@ -99,6 +100,7 @@ impl Model {
                 None => self.records.remove(&key),
             };
         }
+
         ShardWrite {
             shard,
             owner: OWNER,
@@ -115,11 +117,14 @@ impl Model {
         let case = format!("{case}: the page of shard {}", scan.shard);
         assert_eq!(page.sequence, self.sequence, "{case} has a wrong sequence");
         assert!(page.records.len() <= scan.limit, "{case} exceeds its limit");
-        let mut expected = self.records.iter().filter(|it| scan.keys.contains(it.0));
+
+        let records = self.records.iter();
+        let mut expected = records.filter(|(key, _)| scan.keys.contains(*key));
         for (index, (key, value)) in page.records.iter().enumerate() {
             let is_expected = expected.next() == Some((key, value));
             assert!(is_expected, "{case} has a wrong record at index {index}");
         }
+
         let is_valid = page.has_more || expected.next().is_none();
         assert!(is_valid, "{case} lacks records, but `has_more` is false");
     }
@@ -135,6 +140,7 @@ impl<'a> Subject<'a> {
     /// Claims the shards `0..claimed` for [`OWNER`].
     async fn new(store: &'a dyn EntityStore, entity_type: &'a str, claimed: u32) -> Self {
         let subject = Self { store, entity_type };
+
         let claims: Vec<_> = (0..claimed).map(|shard| (shard, OWNER)).collect();
         let results = subject.claim(SHARDS, &claims).await;
         let expected = vec![Ok(0); claims.len()];
@@ -153,7 +159,7 @@ impl<'a> Subject<'a> {
     }
 
     async fn write(&self, writes: Vec<ShardWrite>) -> Vec<Result<(), Rejection>> {
-        let writes: Vec<_> = writes.into_iter().map(|it| self.typed(it)).collect();
+        let writes: Vec<_> = writes.into_iter().map(|write| self.typed(write)).collect();
         let results = self.store.write(&writes).await;
         results.expect("the store failed to write")
     }
@@ -169,8 +175,10 @@ impl<'a> Subject<'a> {
             let pages = self.store.read(self.entity_type, &scans).await;
             let pages = pages.expect("the store failed to read");
             assert_eq!(pages.len(), scans.len(), "{case}: the number of pages");
+
             let is_stuck = pages[0].has_more && pages[0].records.is_empty();
             assert!(!is_stuck, "{case}: the first page makes no progress");
+
             let mut remaining = Vec::new();
             for (mut scan, page) in scans.into_iter().zip(pages) {
                 models[scan.shard as usize].check(&scan, &page, case);
@@ -202,7 +210,9 @@ impl<'a> Subject<'a> {
 
 async fn check_claims(store: &dyn EntityStore) {
     let subject = Subject::new(store, "conformance claims", 1).await;
-    let (rival, later) = (owner(5, u64::MAX), owner(1 << 40, 0));
+    let rival = owner(5, u64::MAX);
+    let later = owner(1 << 40, 0);
+
     // After each claim, its owner writes the next record. Then the first owner tries again.
     let mut keys = Vec::new();
     for (case, count, claimant, claimed, written) in [
@@ -215,6 +225,7 @@ async fn check_claims(store: &dyn EntityStore) {
     ] {
         let results = subject.claim(count, &[(0, claimant)]).await;
         assert_eq!(results, [claimed], "a claim with {case}");
+
         let key = keys.len() as u8 + 1;
         let results = subject.write(vec![put(0, claimant, key.into(), key)]).await;
         let expected = [written.map_err(Fenced)];
@@ -222,19 +233,23 @@ async fn check_claims(store: &dyn EntityStore) {
         if written.is_ok() {
             keys.push(key);
         }
+
         if claimed.is_ok() && claimant != OWNER {
             let write = put(0, OWNER, u64::from(key) + 1, 0);
             let results = subject.write(vec![write]).await;
             let expected = [Err(Fenced(claimant.epoch))];
             assert_eq!(results, expected, "the old owner after a claim with {case}");
         }
+
         subject.check(&[Model::after_puts(&keys)], case).await;
     }
 }
 
 async fn check_sequence_numbers(store: &dyn EntityStore) {
     let subject = Subject::new(store, "conformance sequences", 1).await;
-    let (stale, nobody) = (owner(4, 1), Owner::default());
+    let stale = owner(4, 1);
+    let nobody = Owner::default();
+
     let cases = [
         ("a gap at the start", put(0, OWNER, 2, 9), Err(Gap(0)), 0),
         ("the first write", put(0, OWNER, 1, 1), Ok(()), 1),
@@ -247,12 +262,14 @@ async fn check_sequence_numbers(store: &dyn EntityStore) {
         ("an unclaimed shard", put(1, OWNER, 1, 9), Err(Fenced(0)), 2),
         ("a default owner", put(1, nobody, 1, 9), Err(Fenced(0)), 2),
     ];
+
     for (case, mut write, expected, applied) in cases {
         // The key 9 marks a write that must have no effect, and neither must its ranges.
         if write.changes.contains_key([9_u8].as_slice()) {
             write.deleted_ranges.push(all_keys());
         }
         assert_eq!(subject.write(vec![write]).await, [expected], "{case}");
+
         let models = [Model::after_puts(&[1, 2][..applied]), Model::default()];
         subject.check(&models, case).await;
     }
@@ -263,16 +280,20 @@ async fn check_mixed_calls(store: &dyn EntityStore) {
     let subject = Subject::new(store, "conformance mixed", 5).await;
     let writes = vec![put(4, OWNER, 1, 1), put(1, OWNER, 1, 1)];
     subject.apply(writes, "writes to two shards").await;
-    let (stale, later) = (owner(4, 1), owner(6, 1));
+
+    let stale = owner(4, 1);
+    let later = owner(6, 1);
     let claims = [(4, OWNER), (0, stale), (6, stale), (2, later)];
     let results = subject.claim(SHARDS - 1, &claims).await;
     assert_eq!(results, [Err(ShardCount(SHARDS)); 4], "a wrong shard count");
+
     let results = subject.claim(SHARDS, &claims).await;
     assert_eq!(
         results,
         [Ok(1), Err(Fenced(5)), Ok(0), Ok(0)],
         "mixed claims"
     );
+
     let (writes, expected): (Vec<_>, Vec<_>) = [
         (put(3, OWNER, 2, 2), Err(Gap(0))),
         (put(4, OWNER, 2, 2), Ok(())),
@@ -284,6 +305,7 @@ async fn check_mixed_calls(store: &dyn EntityStore) {
     .into_iter()
     .unzip();
     assert_eq!(subject.write(writes).await, expected, "mixed writes");
+
     let keys: [&[u8]; 6] = [&[2], &[1], &[], &[], &[1, 2], &[]];
     let models = keys.map(Model::after_puts);
     subject.check(&models, "mixed writes").await;
@@ -300,6 +322,7 @@ async fn check_deletions(store: &dyn EntityStore) {
     let range = |start: usize, end: usize| keys[start].to_vec()..keys[end].to_vec();
     let set = |key: usize, value: &[u8]| vec![(keys[key].to_vec(), Some(value.to_vec()))];
     let delete = |key: &[u8]| vec![(key.to_vec(), None)];
+
     let mut models = [Model::default()];
     for (case, ranges, changes) in [
         ("an empty write", vec![], vec![]),
@@ -316,6 +339,7 @@ async fn check_deletions(store: &dyn EntityStore) {
         let all = keys.map(|key| (key.to_vec(), Some(case.as_bytes().to_vec())));
         let write = models[0].write(0, Vec::new(), BTreeMap::from(all));
         subject.apply(vec![write], case).await;
+
         let write = models[0].write(0, ranges, changes.into_iter().collect());
         subject.apply(vec![write], case).await;
         subject.check(&models, case).await;
@@ -331,6 +355,7 @@ async fn check_long_keys(store: &dyn EntityStore) {
         entity_type.push(char::from(b'!' + random.below(94) as u8));
     }
     let subject = Subject::new(store, &entity_type, 1).await;
+
     let mut models = [Model::default()];
     let mut key = random.bytes(2400);
     // The keys differ only in their last byte.
@@ -347,6 +372,7 @@ async fn check_largest_writes(store: &dyn EntityStore) {
     let subject = Subject::new(store, "conformance sizes", 2).await;
     let mut random = Random(2);
     let mut models = [Model::default(), Model::default()];
+
     for (shard, count) in [(0_u32, 1_u8), (1, 100)] {
         // Each change counts its key, its value and 16 bytes.
         let size = store.max_write_size() / usize::from(count) - 17;
@@ -355,6 +381,7 @@ async fn check_largest_writes(store: &dyn EntityStore) {
         let write = models[shard as usize].write(shard, Vec::new(), changes);
         subject.apply(vec![write], case).await;
     }
+
     subject.check(&models, case).await;
 }
 
@@ -367,9 +394,12 @@ async fn check_against_model(store: &dyn EntityStore) {
     ];
     let mut random = Random(3);
     let mut models = [vec![Model::default(); 3], vec![Model::default(); 3]];
+
     for round in 0..40_usize {
         let case = format!("round {round} of random writes");
-        let (subject, shards) = (&subjects[round % 2], &mut models[round % 2]);
+        let subject = &subjects[round % 2];
+        let shards = &mut models[round % 2];
+
         let mut writes = Vec::new();
         for (shard, model) in shards.iter_mut().enumerate() {
             let ranges = (0..random.below(2)).map(|_| random.keys()).collect();
@@ -377,8 +407,10 @@ async fn check_against_model(store: &dyn EntityStore) {
             writes.push(model.write(shard as u32, ranges, changes));
         }
         subject.apply(writes, &case).await;
+
         let scans = (0..6).map(|_| random.scan(shards)).collect();
         subject.check_scans(scans, shards, &case).await;
+
         let other = (round + 1) % 2;
         subjects[other].check(&models[other], &case).await;
     }
@@ -393,35 +425,43 @@ async fn check_tails(store: &dyn EntityStore) {
     ];
     let mut random = Random(4);
     let mut models = [vec![Model::default(); 3], vec![Model::default(); 3]];
+
     for round in 0..40 {
-        let (case, mut calls) = (format!("round {round} of appends"), vec![Vec::new(); 3]);
+        let case = format!("round {round} of appends");
+
+        let mut calls = vec![Vec::new(); 3];
         for (subject, shards) in subjects.iter().zip(&mut models) {
             for (shard, model) in shards.iter_mut().enumerate() {
                 let ranges = (0..random.below(2)).map(|_| random.keys()).collect();
                 let changes = (0..random.below(2)).map(|_| random.change()).collect();
                 let mut write = model.write(shard as u32, ranges, changes);
+
                 write.inserts.push((vec![1, round], random.bytes(2)));
                 model.records.extend(write.inserts.clone());
+
                 if random.below(4) > 0 {
                     write.appended = random.bytes(3);
-                    model
-                        .records
-                        .entry(Vec::new())
-                        .or_default()
-                        .extend(&write.appended);
+                    let tail = model.records.entry(Vec::new()).or_default();
+                    tail.extend(&write.appended);
                 }
+
                 calls[shard].push(subject.typed(write));
             }
         }
-        for _ in 0..=usize::from(round % 9 == 0) {
-            for results in join_all(Vec::from_iter(calls.iter().map(|it| store.write(it)))).await {
+
+        let attempts = if round % 9 == 0 { 2 } else { 1 };
+        for _ in 0..attempts {
+            let writing: Vec<_> = calls.iter().map(|writes| store.write(writes)).collect();
+            for results in join_all(writing).await {
                 assert_eq!(results, Ok(vec![Ok(()); 2]), "{case}");
             }
         }
+
         if round % 7 == 0 {
             let claimed = subjects[0].claim(SHARDS, &[(0, OWNER)]).await;
             assert_eq!(claimed, [Ok(models[0][0].sequence)], "{case}");
         }
+
         for (subject, shards) in subjects.iter().zip(&models) {
             let scans = (0..6).map(|_| random.scan(shards)).collect();
             subject.check_scans(scans, shards, &case).await;
@@ -434,10 +474,10 @@ async fn check_tails(store: &dyn EntityStore) {
 async fn check_skip(store: &dyn EntityStore) {
     let subject = Subject::new(store, "conformance skip", 1).await;
     let mut write = put(0, OWNER, 1, 10);
-    write
-        .inserts
-        .extend((11..16).map(|key| (vec![key], vec![14])));
+    let inserts = (11..16).map(|key| (vec![key], vec![14]));
+    write.inserts.extend(inserts);
     subject.apply(vec![write], "a skip").await;
+
     for skip in [9, 11, 14, 15] {
         let scans = [Scan {
             shard: 0,
@@ -448,10 +488,12 @@ async fn check_skip(store: &dyn EntityStore) {
         }];
         let pages = store.read(subject.entity_type, &scans).await;
         let page = pages.expect("the store failed to read").remove(0);
+
         let keys: Vec<_> = page.records.iter().map(|(key, _)| key[0]).collect();
         let matches = |all: &[u8]| all == keys || (page.has_more && all.starts_with(&keys));
-        let is_valid =
-            matches(&[10, 11, 12, 13, 14, 15]) || (skip == 11 && matches(&[10, 11, 14, 15]));
+        let is_complete = matches(&[10, 11, 12, 13, 14, 15]);
+        let has_skipped = skip == 11 && matches(&[10, 11, 14, 15]);
+        let is_valid = is_complete || has_skipped;
         assert!(
             is_valid,
             "a scan that skips at {skip} has the keys {keys:?}"
@@ -479,6 +521,7 @@ impl Random {
         while bytes.len() < len {
             bytes.extend_from_slice(&self.number().to_le_bytes());
         }
+
         bytes.truncate(len);
         bytes
     }

@@ -89,22 +89,27 @@ impl Databases {
         Box::pin(async move {
             ShardRange::check_list(list.iter().map(|(_, shards)| *shards), shard_count)
                 .map_err(|error| PostgresError::config(error.reason()))?;
+
             let entries = list.iter().map(|(postgres, shards)| Entry {
                 shards: *shards,
                 catalog: Catalog::new(postgres),
             });
             let entries: Vec<_> = entries.collect();
+
             let mut found = survey(&entries).await;
             let is_established =
-                expected_id.is_some() || records(&found).any(|it| it.state == ACTIVE);
-            if is_established && found.iter().any(|it| matches!(it, Ok(None))) {
+                expected_id.is_some() || records(&found).any(|record| record.state == ACTIVE);
+            if is_established && found.iter().any(|found| matches!(found, Ok(None))) {
                 // Another node may have completed the first start between two of the reads.
                 found = survey(&entries).await;
             }
+
             let id = expected_id.or_else(|| most_common_id(&found));
-            let id = id.unwrap_or_default().to_owned();
-            let is_complete = is_established && records(&found).all(|it| it.state != CREATED);
+            let mut id = id.unwrap_or_default().to_owned();
+            let is_complete =
+                is_established && records(&found).all(|record| record.state != CREATED);
             let may_be_down = is_complete && found.iter().any(Result::is_ok);
+
             let mut verified = Vec::new();
             for (entry, found) in entries.iter().zip(found) {
                 let placement = Placement::new(&id, entry.shards, shard_count);
@@ -123,15 +128,14 @@ impl Databases {
                 result.map_err(|error| entry.blame(error))?;
                 verified.push(placement);
             }
-            let id = match is_complete {
-                true => id,
-                false => {
-                    let id = establish(&entries, shard_count).await?;
-                    let place = |it: &Entry| Placement::new(&id, it.shards, shard_count).verified();
-                    verified = entries.iter().map(place).collect();
-                    id
-                }
-            };
+
+            if !is_complete {
+                id = establish(&entries, shard_count).await?;
+                let place =
+                    |entry: &Entry| Placement::new(&id, entry.shards, shard_count).verified();
+                verified = entries.iter().map(place).collect();
+            }
+
             let list = entries.into_iter().zip(verified).map(Database::new);
             let list = list.collect();
             Ok(Self { id, list })
@@ -164,7 +168,7 @@ impl Databases {
 
     /// Returns the position in the list of the database that holds `shard`.
     pub(crate) fn position(&self, shard: u32) -> usize {
-        let ends_before = |it: &Database| it.entry.shards.end <= shard;
+        let ends_before = |database: &Database| database.entry.shards.end <= shard;
         self.list
             .partition_point(ends_before)
             .min(self.list.len() - 1)
@@ -191,7 +195,8 @@ impl Databases {
 
 impl Database {
     fn new((entry, placement): (Entry, Placement)) -> Self {
-        let (mut postgres, placement) = (entry.catalog.postgres.clone(), Arc::new(placement));
+        let placement = Arc::new(placement);
+        let mut postgres = entry.catalog.postgres.clone();
         postgres.placement = Some(Arc::clone(&placement));
         Self {
             postgres,
@@ -224,16 +229,19 @@ impl Database {
     fn check_boxed(&self) -> BoxFuture<'_, Result<(), PostgresError>> {
         Box::pin(async move {
             let transaction = self.entry.catalog.pool.begin().await?;
-            let record = match self.placement.is_verified() {
-                true => Some(Record::read(&transaction).await?),
-                false => Record::find(&transaction).await?,
+            let record = if self.placement.is_verified() {
+                Some(Record::read(&transaction).await?)
+            } else {
+                Record::find(&transaction).await?
             };
+
             // Sent together, to save a round trip.
             let (status, _) = try_join(
                 transaction.query_typed_one(SELECT_WRITABILITY, &[]),
                 transaction.batch_execute("ROLLBACK"),
             )
             .await?;
+
             // This closes the connection, which can stay read-only after the database is writable.
             if status.try_get("is_read_only")? {
                 let reason = "the database is read-only; connect to the primary, or turn \
@@ -241,12 +249,14 @@ impl Database {
                 return Err(PostgresError::Unavailable(reason.to_owned()));
             }
             transaction.release()?;
+
             self.placement.verify(record.as_ref())?;
             if status.try_get("lacks_standby")? {
                 let reason = "commits wait for a synchronous standby, and none is connected; start \
                           one, or change `synchronous_standby_names`";
                 return Err(PostgresError::Unavailable(reason.to_owned()));
             }
+
             match record.filter(|record| record.unfenced.is_empty()) {
                 Some(record) => Err(PostgresError::Moved(record.unfenced.end)),
                 None => Ok(()),
@@ -279,7 +289,10 @@ async fn within<T>(
 }
 
 async fn survey(entries: &[Entry]) -> Vec<Found> {
-    let reads: Vec<_> = entries.iter().map(|it| within(it.catalog.find())).collect();
+    let reads: Vec<_> = entries
+        .iter()
+        .map(|entry| within(entry.catalog.find()))
+        .collect();
     join_all(reads).await
 }
 
@@ -289,14 +302,20 @@ fn records(found: &[Found]) -> impl DoubleEndedIterator<Item = &Record> {
 
 /// Returns the ID that most databases have, so that an error names the one that differs.
 fn most_common_id(found: &[Found]) -> Option<&str> {
-    let count = |id: &&str| records(found).filter(|it| it.store_id == *id).count();
-    let ids = records(found).map(|it| it.store_id.as_str());
+    let count = |id: &&str| {
+        records(found)
+            .filter(|record| record.store_id == *id)
+            .count()
+    };
+    let ids = records(found).map(|record| record.store_id.as_str());
     ids.rev().max_by_key(count)
 }
 
 /// Completes the first start, and returns the ID of the store.
 async fn establish(entries: &[Entry], shard_count: u32) -> Result<String, PostgresError> {
-    let (mut id, mut database_ids) = (check_distinct(entries).await?, Vec::new());
+    let mut id = check_distinct(entries).await?;
+
+    let mut database_ids = Vec::new();
     for entry in entries {
         let create = || {
             entry
@@ -305,7 +324,9 @@ async fn establish(entries: &[Entry], shard_count: u32) -> Result<String, Postgr
         };
         let record = retry(START_TIMEOUT, create)
             .await
-            .map_err(|it| entry.blame(it))?;
+            .map_err(|error| entry.blame(error))?;
+
+        // The record of the first database decides the ID of the store.
         if database_ids.is_empty() {
             id.clone_from(&record.store_id);
         }
@@ -313,6 +334,7 @@ async fn establish(entries: &[Entry], shard_count: u32) -> Result<String, Postgr
         compared.map_err(|error| entry.blame(error))?;
         database_ids.push(record.database_id);
     }
+
     let list = database_ids.join(" ");
     for entry in entries {
         let activated = retry(START_TIMEOUT, || entry.catalog.activate(&list)).await;
@@ -327,17 +349,22 @@ async fn check_distinct(entries: &[Entry]) -> Result<String, PostgresError> {
     const LOCK: &str = "
         SELECT id, pg_try_advisory_xact_lock(hashtextextended(id, 0))
         FROM (SELECT coalesce($1, gen_random_uuid()::text) AS id OFFSET 0) it";
-    let (mut id, mut transactions) = (None::<String>, Vec::new());
+
+    let mut id = None::<String>;
+    let mut transactions = Vec::new();
     for entry in entries {
         let lock = async {
             let transaction = entry.catalog.pool.begin().await?;
             let row = transaction
                 .query_typed_one(LOCK, &[(&id, Type::TEXT)])
                 .await?;
-            if !row.try_get::<_, bool>(1)? {
+            let has_lock: bool = row.try_get(1)?;
+            if !has_lock {
                 let reason = "an earlier entry has the same database; list each one once";
                 return Err(PostgresError::Mismatch(reason.to_owned()));
             }
+
+            // The transaction holds its lock until all entries are checked.
             transactions.push(transaction);
             Ok(row.try_get(0)?)
         };
@@ -357,6 +384,7 @@ impl Catalog {
     pub(super) fn new(postgres: &Postgres) -> Self {
         let mut postgres = postgres.clone();
         postgres.placement = None;
+
         let mut pool = PostgresPool::new(&postgres, 2, "10s");
         pool.detach_attempts();
         // A statement must see what was committed while an earlier one waited for a lock.
@@ -386,9 +414,12 @@ impl Catalog {
             placement::SCHEMA_SQL,
             crate::postgres_client::OWNERS_SCHEMA_SQL,
         ];
-        let (pool, tables) = (&self.pool, tables.join(";"));
+        let tables = tables.join(";");
+
+        let pool = &self.pool;
         pool.create_schema(&self.postgres).await?;
         pool.create_table("greenroom_database", &tables).await?;
+
         let insert = format!(
             "INSERT INTO greenroom_database
                 VALUES ($1, {shard_count}, {start}, {end}, {end}, '{state}') ON CONFLICT DO NOTHING"
@@ -409,11 +440,10 @@ impl Catalog {
                 WHERE state = '{CREATED}' OR first_list = $1"
         );
         let transaction = self.pool.begin().await?;
-        if transaction
+        let updated = transaction
             .execute_typed(&update, &[(&list, Type::TEXT)])
-            .await?
-            == 0
-        {
+            .await?;
+        if updated == 0 {
             let reason = "it was first started together with other databases; use the same list \
                           as the other nodes";
             return Err(PostgresError::Mismatch(reason.to_owned()));

@@ -234,6 +234,7 @@ impl Page {
         if appended.is_empty() || !has_tail(&scan.keys) {
             return;
         }
+
         match self.records.first_mut() {
             Some((key, value)) if key == TAIL => value.extend_from_slice(appended),
             // The page ends before its first record, which may be the tail.

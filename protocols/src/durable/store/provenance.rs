@@ -53,6 +53,6 @@ impl Provenance {
     }
 
     pub(crate) fn is_handled(&self, cursor: Option<&ImportedCursor>) -> bool {
-        cursor.is_some_and(|it| self.handled_by.contains(&it.mark))
+        cursor.is_some_and(|cursor| self.handled_by.contains(&cursor.mark))
     }
 }

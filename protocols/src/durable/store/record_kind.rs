@@ -44,8 +44,13 @@ impl<'a> RecordKind<'a> {
 }
 
 pub(crate) fn is_event(key: &[u8]) -> bool {
-    let entity_end = || key.iter().position(|byte| *byte == END);
-    key.first() == Some(&ENTITIES) && entity_end().and_then(|end| key.get(end + 1)) == Some(&EVENT)
+    if key.first() != Some(&ENTITIES) {
+        return false;
+    }
+
+    let entity_end = key.iter().position(|byte| *byte == END);
+    let tag = entity_end.and_then(|end| key.get(end + 1));
+    tag == Some(&EVENT)
 }
 
 /// Divides all keys into the passes of an export, each of which goes through all shards: the heads

@@ -94,8 +94,10 @@ impl ReplicatedEntityStore {
             let Some(replica) = self.0.log.replica() else {
                 return Ok(());
             };
+
             let raise = Command::Alarm(AlarmChange::Raise(reason));
             self.propose(&raise).await?;
+
             // A snapshot before this replica has applied the command would copy the full buffers.
             if let Some(raft) = replica.raft_handle()
                 && replica.read(|_| ()).await.is_ok()
@@ -111,7 +113,9 @@ impl ReplicatedEntityStore {
         Box::pin(async move {
             let response = self.0.log.propose(&command).await;
             let Response { results, alarm } = response.map_err(StorageError::from_error)?;
-            if self.0.alarm.observe(alarm) {
+
+            let must_watch = self.0.alarm.observe(alarm);
+            if must_watch {
                 tokio::spawn(clear_expired_alarm(Arc::downgrade(&self.0)));
             }
             Ok(results)
@@ -121,8 +125,12 @@ impl ReplicatedEntityStore {
 
 /// Runs until the alarm is cleared, or the store is dropped.
 async fn clear_expired_alarm(store: Weak<Store>) {
-    while let Some(version) = store.upgrade().and_then(|it| it.alarm.watched_version()) {
+    while let Some(version) = store
+        .upgrade()
+        .and_then(|store| store.alarm.watched_version())
+    {
         sleep(ALARM_DURATION).await;
+
         let clear = Command::Alarm(AlarmChange::Clear(version)).encode();
         if let Some(store) = store.upgrade()
             && let Ok(response) = store.log.propose(&clear).await
@@ -152,7 +160,11 @@ impl EntityStore for ReplicatedEntityStore {
         claims: &'a [(u32, Owner)],
     ) -> StoreFuture<'a, Result<u64, Rejection>> {
         let claimed = self.propose(&Command::Claim(entity_type, shard_count, claims.to_vec()));
-        Box::pin(async { Ok(claimed.await?.into_iter().map(|(_, it)| it).collect()) })
+
+        Box::pin(async {
+            let results = claimed.await?;
+            Ok(results.into_iter().map(|(_, result)| result).collect())
+        })
     }
 
     fn write<'a>(
@@ -160,6 +172,7 @@ impl EntityStore for ReplicatedEntityStore {
         writes: &'a [Arc<ShardWrite>],
     ) -> StoreFuture<'a, Result<(), Rejection>> {
         let rejections = self.propose(&Command::write(writes));
+
         Box::pin(async {
             let mut results = vec![Ok(()); writes.len()];
             for (position, rejection) in rejections.await? {
@@ -174,15 +187,11 @@ impl EntityStore for ReplicatedEntityStore {
             entity_type: entity_type.to_owned(),
             scans: scans.to_vec(),
         });
+
         Box::pin(async move {
             let pages = self.0.log.read(&read).await;
-            let pages = pages.map_err(StorageError::from_error)??.into_iter();
-            let page = |(sequence, records, has_more): EncodablePage| Page {
-                sequence,
-                records: convert(records, ByteBuf::into_vec),
-                has_more,
-            };
-            Ok(pages.map(page).collect())
+            let pages = pages.map_err(StorageError::from_error)??;
+            Ok(pages.into_iter().map(from_encodable).collect())
         })
     }
 }
@@ -197,6 +206,19 @@ pub(super) struct Read {
 /// A [`Page`] whose keys and values are encoded in one piece, instead of byte by byte.
 type EncodablePage = (u64, Vec<(ByteBuf, ByteBuf)>, bool);
 
+fn to_encodable(page: Page) -> EncodablePage {
+    let records = convert(page.records, ByteBuf::from);
+    (page.sequence, records, page.has_more)
+}
+
+fn from_encodable((sequence, records, has_more): EncodablePage) -> Page {
+    Page {
+        sequence,
+        records: convert(records, ByteBuf::into_vec),
+        has_more,
+    }
+}
+
 fn convert<T, U>(records: Vec<(T, T)>, to: impl Fn(T) -> U) -> Vec<(U, U)> {
     let records = records.into_iter();
     records.map(|(key, value)| (to(key), to(value))).collect()
@@ -210,13 +232,16 @@ impl Read {
         let read = Arc::clone(self);
         let query =
             move |state: &EntityStoreState| state.prepare_read(&read.entity_type, &read.scans);
+
         // The owner of a shard is its only writer, so it needs no quorum to read its own data.
-        if self.scans.iter().all(|scan| scan.sequence.is_some())
+        let may_read_locally = self.scans.iter().all(|scan| scan.sequence.is_some());
+        if may_read_locally
             && let Ok(Ok(prepared)) = replica.read_local(query.clone()).await
             && prepared.is_recent(&self.scans)
         {
             return Ok(Ok(prepared));
         }
+
         replica.read(query).await
     }
 }
@@ -230,21 +255,25 @@ impl Query for Read {
         replica: &ReplicatedLog<EntityStoreState>,
     ) -> Result<Result<Self::Answer, StorageError>, ProposeError> {
         let pages = loop {
-            let (prepared, read) = (self.prepare(replica).await?, Arc::clone(&self));
+            let prepared = self.prepare(replica).await?;
             let reads_files = prepared.as_ref().is_ok_and(PreparedRead::reads_files);
+
+            let read = Arc::clone(&self);
             let finish = move || prepared?.finish(&read.scans);
-            let pages = match reads_files {
-                true => spawn_blocking(finish)
-                    .await
-                    .unwrap_or_else(|it| Err(it.into())),
-                false => finish(),
+            let pages = if reads_files {
+                let joined = spawn_blocking(finish).await;
+                joined.unwrap_or_else(|error| Err(error.into()))
+            } else {
+                finish()
             };
+
+            // There are no pages if the files have changed since the read was prepared.
             if let Some(pages) = pages.transpose() {
                 break pages;
             }
         };
-        let encodable = |it: Page| (it.sequence, convert(it.records, ByteBuf::from), it.has_more);
+
         let pages = pages.map_err(StorageError::from_error);
-        Ok(pages.map(|pages| pages.into_iter().map(encodable).collect()))
+        Ok(pages.map(|pages| pages.into_iter().map(to_encodable).collect()))
     }
 }

@@ -106,22 +106,21 @@ impl<'a> Command<'a> {
                 replaces_tail: write.replaces_tail(),
                 appended: Bytes::new(&write.appended),
             }));
+
             for keys in &write.deleted_ranges {
-                operations.push(Operation::DeleteRange(
-                    Bytes::new(&keys.start),
-                    Bytes::new(&keys.end),
-                ));
+                let start = Bytes::new(&keys.start);
+                let end = Bytes::new(&keys.end);
+                operations.push(Operation::DeleteRange(start, end));
             }
             for (key, value) in &write.changes {
-                operations.push(Operation::Change(
-                    Bytes::new(key),
-                    value.as_deref().map(Bytes::new),
-                ));
+                let value = value.as_deref().map(Bytes::new);
+                operations.push(Operation::Change(Bytes::new(key), value));
             }
             for (key, value) in &write.inserts {
                 operations.push(Operation::Change(Bytes::new(key), Some(Bytes::new(value))));
             }
         }
+
         Self::Write(operations)
     }
 
@@ -132,12 +131,14 @@ impl<'a> Command<'a> {
 
 /// Returns the keys in the transient and in the lasting map for those from `start` to `end` in the
 /// shard with `prefix`.
-fn split(prefix: &[u8], start: &[u8], end: &[u8]) -> [Option<[Vec<u8>; 2]>; 2] {
-    let ranges = [
-        [start, end.min(FIRST_LASTING_KEY)],
-        [start.max(FIRST_LASTING_KEY), end],
-    ];
-    ranges.map(|keys @ [start, end]| (start < end).then(|| keys.map(|it| [prefix, it].concat())))
+fn split(prefix: &[u8], start: &[u8], end: &[u8]) -> [Option<Range<Vec<u8>>>; 2] {
+    let with_prefix = |start: &[u8], end: &[u8]| {
+        (start < end).then(|| [prefix, start].concat()..[prefix, end].concat())
+    };
+
+    let transient = with_prefix(start, end.min(FIRST_LASTING_KEY));
+    let lasting = with_prefix(start.max(FIRST_LASTING_KEY), end);
+    [transient, lasting]
 }
 
 impl EntityStoreState {
@@ -149,14 +150,17 @@ impl EntityStoreState {
                 shard_count,
                 heads: BTreeMap::new(),
             });
+
         let claim = |(shard, owner): (u32, Owner)| {
             if stored.shard_count != shard_count {
                 return Err(Rejection::ShardCount(stored.shard_count));
             }
+
             let head = stored.heads.entry(shard).or_default();
             if head.owner.epoch > owner.epoch {
                 return Err(Rejection::Fenced(head.owner.epoch));
             }
+
             head.owner = owner;
             Ok(head.sequence)
         };
@@ -166,16 +170,18 @@ impl EntityStoreState {
     /// Advances the head of a shard, and returns `false` if the write is a repeat.
     fn begin(&mut self, write: &Header<'_>) -> Result<bool, Rejection> {
         let stored = self.types.get_mut(write.entity_type);
-        let head = match stored.and_then(|it| it.heads.get_mut(&write.shard)) {
+        let head = match stored.and_then(|stored| stored.heads.get_mut(&write.shard)) {
             Some(head) if head.owner == write.owner => head,
             Some(other) => return Err(Rejection::Fenced(other.owner.epoch)),
             None => return Err(Rejection::Fenced(0)),
         };
+
         match write.sequence.saturating_sub(head.sequence) {
             0 => return Ok(false),
             1 => head.sequence = write.sequence,
             _ => return Err(Rejection::Gap(head.sequence)),
         }
+
         if write.replaces_tail {
             head.appended = Vec::new();
         }
@@ -185,34 +191,41 @@ impl EntityStoreState {
 
     fn write(&mut self, operations: &[Operation<'_>]) -> Results {
         let mut rejections = Vec::new();
-        let (mut position, mut is_applied) = (0, false);
+        let mut position = 0;
+        let mut is_applied = false;
+
         // The prefix of the shard's records, and then the key that was changed last.
-        let (mut key, mut prefix_len) = (Vec::new(), 0);
+        let mut key = Vec::new();
+        let mut prefix_len = 0;
+
         for operation in operations {
             key.truncate(prefix_len);
+
             match operation {
                 Operation::Begin(write) => {
                     let result = self.begin(write);
-                    rejections.extend(result.err().map(|it| (position, Err(it))));
-                    (position, is_applied) = (position + 1, result == Ok(true));
+                    if let Err(rejection) = result {
+                        rejections.push((position, Err(rejection)));
+                    }
+                    is_applied = result == Ok(true);
+                    position += 1;
+
                     key.clear();
                     encode_into(&(write.entity_type, write.shard), &mut key);
                     prefix_len = key.len();
                 }
+                // The write was rejected, or is a repeat.
                 _ if !is_applied => {}
                 Operation::DeleteRange(start, end) => {
                     let maps = [&mut self.transient, &mut self.lasting];
                     for (map, keys) in maps.into_iter().zip(split(&key, start, end)) {
-                        if let Some([start, end]) = keys {
-                            map.remove_range(&start, Bound::Excluded(&end));
+                        if let Some(keys) = keys {
+                            map.remove_range(&keys.start, Bound::Excluded(&keys.end));
                         }
                     }
                 }
                 Operation::Change(suffix, value) => {
-                    let map = match suffix[..] < *FIRST_LASTING_KEY {
-                        true => &mut self.transient,
-                        false => &mut self.lasting,
-                    };
+                    let map = self.map_of(suffix);
                     key.extend_from_slice(suffix);
                     match value {
                         Some(value) => map.insert(&key, value),
@@ -221,7 +234,17 @@ impl EntityStoreState {
                 }
             }
         }
+
         rejections
+    }
+
+    /// Returns the map for `key`, which is without the prefix of its shard.
+    fn map_of(&mut self, key: &[u8]) -> &mut DiskMap {
+        if key < FIRST_LASTING_KEY {
+            &mut self.transient
+        } else {
+            &mut self.lasting
+        }
     }
 
     /// Collects what `scans` need from memory. It reads no file, because it runs on the replica.
@@ -231,36 +254,41 @@ impl EntityStoreState {
         scans: &[Scan],
     ) -> io::Result<PreparedRead> {
         self.check_maps()?;
-        let (stored, mut budget) = (self.types.get(entity_type), MAX_READ_SIZE);
+
+        let stored = self.types.get(entity_type);
+        let mut budget = MAX_READ_SIZE;
         let mut prepared = Vec::with_capacity(scans.len());
         for scan in scans {
-            let head = stored.and_then(|it| it.heads.get(&scan.shard));
+            let head = stored.and_then(|stored| stored.heads.get(&scan.shard));
             let prefix = encode(&(entity_type, scan.shard));
             let ranges = split(&prefix, &scan.keys.start, &scan.keys.end);
             let skip = scan.skip.as_ref().map(|key| [&prefix[..], key].concat());
+
             let mut excerpts = Vec::new();
             for (map, keys) in [&self.transient, &self.lasting].into_iter().zip(ranges) {
-                let Some([start, end]) = keys else { continue };
+                let Some(keys) = keys else { continue };
                 let jump = |key: &[u8], value: &[u8]| {
                     (Some(key) == skip.as_deref()).then(|| [&prefix, value].concat())
                 };
-                excerpts.push(map.excerpt(start..end, scan.limit, &mut budget, jump)?);
+                excerpts.push(map.excerpt(keys, scan.limit, &mut budget, jump)?);
             }
+
             let tail = head.filter(|_| has_tail(&scan.keys));
             prepared.push(PreparedScan {
-                sequence: head.map_or(0, |it| it.sequence),
-                appended: tail.map(|it| it.appended.clone()).unwrap_or_default(),
+                sequence: head.map_or(0, |head| head.sequence),
+                appended: tail.map(|head| head.appended.clone()).unwrap_or_default(),
                 prefix,
                 excerpts,
             });
         }
+
         Ok(PreparedRead { scans: prepared })
     }
 
     fn shard_counts(&self) -> BTreeMap<String, u32> {
         let types = self.types.iter();
         types
-            .map(|(name, it)| (name.clone(), it.shard_count))
+            .map(|(name, stored)| (name.clone(), stored.shard_count))
             .collect()
     }
 
@@ -271,6 +299,7 @@ impl EntityStoreState {
 
     fn change_alarm(&mut self, change: &AlarmChange<'_>) {
         self.alarm.apply(change);
+
         if matches!(change, AlarmChange::Raise(_)) {
             self.transient.reclaim();
             self.lasting.reclaim();
@@ -290,14 +319,13 @@ impl BulkRead for EntityStoreState {
         keys: &Range<Vec<u8>>,
         visit: &mut Visit<'_>,
     ) -> Result<(), Failure> {
-        let Some(head) = self
-            .types
-            .get(entity_type)
-            .and_then(|it| it.heads.get(&shard))
-        else {
+        let stored = self.types.get(entity_type);
+        let Some(head) = stored.and_then(|stored| stored.heads.get(&shard)) else {
             return Ok(());
         };
-        let (prefix, mut start) = (encode(&(entity_type, shard)), &keys.start[..]);
+
+        let prefix = encode(&(entity_type, shard));
+        let mut start = &keys.start[..];
         if has_tail(keys) && !head.appended.is_empty() {
             let mut tail = Vec::new();
             self.transient
@@ -307,13 +335,17 @@ impl BulkRead for EntityStoreState {
                 })?;
             tail.extend_from_slice(&head.appended);
             visit(TAIL, &tail)?;
+
+            // The lowest key after the tail.
             start = &[0];
         }
+
         let maps = [&self.transient, &self.lasting];
         for (map, keys) in maps.into_iter().zip(split(&prefix, start, &keys.end)) {
-            let Some([start, end]) = keys else { continue };
+            let Some(keys) = keys else { continue };
+
             let mut result = Ok(());
-            map.scan(&start, Bound::Excluded(&end), |key, value| {
+            map.scan(&keys.start, Bound::Excluded(&keys.end), |key, value| {
                 result = visit(&key[prefix.len()..], value);
                 match result {
                     Ok(()) => ControlFlow::Continue(()),
@@ -322,6 +354,7 @@ impl BulkRead for EntityStoreState {
             })?;
             result?;
         }
+
         Ok(self.check()?)
     }
 }
@@ -334,12 +367,10 @@ impl BulkWrite for EntityStoreState {
         key: &[u8],
         value: &[u8],
     ) -> Result<(), Failure> {
-        let map = match key < FIRST_LASTING_KEY {
-            true => &mut self.transient,
-            false => &mut self.lasting,
-        };
         let mut prefixed = encode(&(entity_type, shard));
         prefixed.extend_from_slice(key);
+
+        let map = self.map_of(key);
         map.insert(&prefixed, value);
         Ok(map.check()?)
     }
@@ -355,6 +386,7 @@ impl BulkWrite for EntityStoreState {
             ..Head::default()
         };
         let heads = written.iter().map(|shard| (*shard, head.clone())).collect();
+
         self.types
             .insert(entity_type.to_owned(), StoredType { shard_count, heads });
         Ok(())
@@ -377,21 +409,23 @@ impl PreparedRead {
     /// Returns whether each shard has reached the sequence number of its scan.
     pub(super) fn is_recent(&self, scans: &[Scan]) -> bool {
         let mut pairs = scans.iter().zip(&self.scans);
-        pairs.all(|(scan, it)| scan.sequence <= Some(it.sequence))
+        pairs.all(|(scan, prepared)| scan.sequence <= Some(prepared.sequence))
     }
 
     pub(super) fn reads_files(&self) -> bool {
         self.scans
             .iter()
-            .flat_map(|it| &it.excerpts)
+            .flat_map(|scan| &scan.excerpts)
             .any(Excerpt::reads_files)
     }
 
     /// Returns the pages, or `None` if the files have changed before the first one was complete.
     pub(super) fn finish(&self, scans: &[Scan]) -> io::Result<Option<Vec<Page>>> {
-        let (mut pages, mut size) = (Vec::with_capacity(scans.len()), 0);
+        let mut pages = Vec::with_capacity(scans.len());
+        let mut size = 0;
+
         for (scan, prepared) in scans.iter().zip(&self.scans) {
-            pages.push(match prepared.read(scan, &mut size) {
+            let page = match prepared.read(scan, &mut size) {
                 Ok(Some(page)) => page,
                 failed if pages.is_empty() => return failed.map(|_| None),
                 // An error is reported when the scan is repeated, without failing the others.
@@ -400,8 +434,10 @@ impl PreparedRead {
                     records: Vec::new(),
                     has_more: true,
                 },
-            });
+            };
+            pages.push(page);
         }
+
         Ok(Some(pages))
     }
 }
@@ -414,20 +450,25 @@ impl PreparedScan {
             records: Vec::new(),
             has_more: *size >= MAX_READ_SIZE,
         };
+
         for excerpt in &self.excerpts {
+            // Where the scan begins, or continues after a skip.
             let mut next = Some(Vec::new());
-            while let Some(start) = next
-                .take()
-                .filter(|_| !page.has_more && excerpt.is_current())
-            {
+            while let Some(start) = next.take() {
+                if page.has_more || !excerpt.is_current() {
+                    break;
+                }
+
                 excerpt.scan(&start, |key, value| {
                     page.has_more = page.records.len() >= scan.limit || *size >= MAX_READ_SIZE;
                     if page.has_more {
                         return ControlFlow::Break(());
                     }
+
                     *size += key.len() + value.len();
                     let key = &key[self.prefix.len()..];
                     page.records.push((key.to_vec(), value.to_vec()));
+
                     if Some(key) == scan.skip.as_deref() && value > key {
                         next = Some([&self.prefix, value].concat());
                         return ControlFlow::Break(());
@@ -435,15 +476,15 @@ impl PreparedScan {
                     ControlFlow::Continue(())
                 })?;
             }
+
             page.has_more |= excerpt.is_truncated();
         }
+
         page.extend_tail(scan, &self.appended);
         *size += self.appended.len();
-        Ok(self
-            .excerpts
-            .iter()
-            .all(Excerpt::is_current)
-            .then_some(page))
+
+        let is_current = self.excerpts.iter().all(Excerpt::is_current);
+        Ok(is_current.then_some(page))
     }
 }
 
@@ -502,12 +543,14 @@ impl StateMachine for EntityStoreState {
 
     fn read_snapshot(reader: &mut SnapshotReader<'_>) -> Result<Self, CodecError> {
         let (alarm, type_count): (_, usize) = reader.read(Self::STATE_VERSION, unknown_format)?;
+
         let mut state = Self::create(reader.scratch_directory());
         state.alarm = alarm;
         for _ in 0..type_count {
             let (name, stored) = reader.read(Self::STATE_VERSION, unknown_format)?;
             state.types.insert(name, stored);
         }
+
         DiskMap::read_snapshot(&mut [&mut state.transient, &mut state.lasting], reader)?;
         Ok(state)
     }
@@ -515,7 +558,9 @@ impl StateMachine for EntityStoreState {
     fn apply(&mut self, command: EntityStoreCommand) -> Self::Response {
         // Only this module creates commands, and the log checks their version and checksum.
         let command = postcard::from_bytes(&command.0);
-        let results = match command.expect("the command of the entity store is valid") {
+        let command = command.expect("the command of the entity store is valid");
+
+        let results = match command {
             Command::Claim(entity_type, count, claims) => self.claim(entity_type, count, claims),
             Command::Write(operations) => self.write(&operations),
             Command::Alarm(change) => {
@@ -523,6 +568,7 @@ impl StateMachine for EntityStoreState {
                 Vec::new()
             }
         };
+
         let alarm = self.alarm.clone();
         Response { results, alarm }
     }

@@ -92,48 +92,56 @@ async fn run_move(
 ) -> Result<(), PostgresError> {
     let source = Side::new(source, "the source database");
     let target = Side::new(target, "the target database");
+
     let from = source.run(|| source.catalog.find()).await?;
-    let from = from.filter(|it| it.state == ACTIVE).ok_or_else(|| {
-        source.refuse("no cluster uses it; correct the URL and the name of the cluster")
-    })?;
+    let from = from
+        .filter(|record| record.state == ACTIVE)
+        .ok_or_else(|| {
+            source.refuse("no cluster uses it; correct the URL and the name of the cluster")
+        })?;
+
     let found = target.run(|| target.catalog.find()).await?;
-    let is_target = |it: &Record| from.moving_to.as_ref() == Some(&it.database_id);
+    let is_target = |record: &Record| from.moving_to.as_ref() == Some(&record.database_id);
     let is_released = from.shards.end <= shards.start;
     let to = match found {
         Some(to) if is_released && from.shards.end == shards.start && is_target(&to) => to,
         Some(to) if is_released && to.state == ACTIVE && holds(&to, &from, shards) => return Ok(()),
         found => {
-            let to = prepare(&source, &from, (&target, found), shards).await?;
+            let to = prepare(&source, &from, &target, found, shards).await?;
             progress(MoveStep::Prepared);
+
             source.run(|| fence(&source, shards, &to)).await?;
             progress(MoveStep::Fenced);
+
             copy(&source, &target, shards, progress).await?;
+
             let release = "end_shard = unfenced_end WHERE moving_to = $1";
-            if !source.update(release, &to).await? {
+            let has_released = source.update(release, &to).await?;
+            if !has_released {
                 return Err(source.refuse("another move has taken the shards over; let it finish"));
             }
             progress(MoveStep::Released);
             to
         }
     };
+
     let activate = format!("state = '{ACTIVE}' WHERE database_id = $1");
-    if !target.update(&activate, &to).await? {
+    let has_activated = target.update(&activate, &to).await?;
+    if !has_activated {
         return Err(target.refuse("it has been replaced during the move; correct the URL"));
     }
     progress(MoveStep::Activated);
+
     // In reverse, so that an interrupted deletion can still list the rest.
-    for rows in source
-        .run(|| list_rows(&source, shards))
-        .await?
-        .iter()
-        .rev()
-    {
+    let list = source.run(|| list_rows(&source, shards)).await?;
+    for rows in list.iter().rev() {
         let mut after = None;
         while let Some((count, last)) = source.run(|| delete(&source, rows, &after, &to)).await? {
             after = Some(last);
             progress(MoveStep::Deleted(count));
         }
     }
+
     let finish = "moving_to = NULL WHERE moving_to = $1";
     source.update(finish, &to).await.map(drop)
 }
@@ -206,15 +214,22 @@ fn check_source(from: &Record, shards: ShardRange) -> Result<(), PostgresError> 
 async fn prepare(
     source: &Side,
     from: &Record,
-    (target, found): (&Side, Option<Record>),
+    target: &Side,
+    found: Option<Record>,
     shards: ShardRange,
 ) -> Result<Record, PostgresError> {
     check_source(from, shards).map_err(|error| error.in_database(source.name.to_owned()))?;
-    let create = || (target.catalog).create(&from.store_id, shards, from.shard_count, RECEIVING);
+
+    let create = || {
+        target
+            .catalog
+            .create(&from.store_id, shards, from.shard_count, RECEIVING)
+    };
     let to = match found {
         Some(to) => to,
         None => target.run(create).await?,
     };
+
     if to.state != RECEIVING || !holds(&to, from, shards) {
         let held = to.describe_shards();
         return Err(target.refuse(format!("it is not empty, but holds {held}; use a new one")));
@@ -225,12 +240,15 @@ async fn prepare(
 /// Fences `shards` in the source, and names `to` as their target. It can replace another target,
 /// which may have been lost.
 async fn fence(source: &Side, shards: ShardRange, to: &Record) -> Result<(), PostgresError> {
-    let (transaction, first) = (source.catalog.pool.begin().await?, shards.start);
+    let first = shards.start;
+    let transaction = source.catalog.pool.begin().await?;
+
     // Waits for the claims that have found the shards unfenced, so that their owners are seen.
     let lock = "SELECT FROM greenroom_database FOR UPDATE";
     transaction.batch_execute(lock).await?;
     let from = Record::read(&transaction).await?;
     check_source(&from, shards)?;
+
     if from.moving_to.is_none() {
         // A journal takes an advance by 1 for its own write whose response was lost.
         let invalidate = format!(
@@ -247,6 +265,7 @@ async fn fence(source: &Side, shards: ShardRange, to: &Record) -> Result<(), Pos
             transaction.batch_execute(FENCE_LOGS).await?;
         }
     }
+
     let update = format!("UPDATE greenroom_database SET unfenced_end = {first}, moving_to = $1");
     let id = &to.database_id;
     transaction
@@ -270,23 +289,41 @@ struct Rows {
     condition: String,
 }
 
-/// The rows of a page as text, each with its key as SQL literals.
-type Page = Vec<(String, String)>;
+/// A row of a [`Page`].
+#[derive(PartialEq)]
+struct PageRow {
+    /// The whole row as text.
+    text: String,
+    /// The key as SQL literals.
+    key: String,
+}
+
+type Page = Vec<PageRow>;
+
+/// What a [`Page`] is read with.
+#[derive(Clone, Copy)]
+enum PageContent {
+    WholeRows,
+    /// The text of each row is empty.
+    KeysOnly,
+}
 
 impl Rows {
     /// Returns the SQL condition for the rows that follow the key `after`.
     fn following(&self, after: &Option<String>) -> String {
         let Self { key, condition, .. } = self;
-        let start = after.as_ref().map(|it| format!("AND ({key}) > ({it})"));
+        let start = after
+            .as_ref()
+            .map(|after| format!("AND ({key}) > ({after})"));
         format!("{condition} {}", start.unwrap_or_default())
     }
 
-    /// Reads the page that follows `after`. Without `has_rows`, their text is empty.
+    /// Reads the page that follows `after`.
     async fn page(
         &self,
         client: &Client,
         after: &Option<String>,
-        has_rows: bool,
+        content: PageContent,
     ) -> Result<Page, PostgresError> {
         let Self {
             table,
@@ -294,8 +331,10 @@ impl Rows {
             size,
             condition,
         } = self;
+        let has_rows = matches!(content, PageContent::WholeRows);
         let outer_key = format!("page.{}", key.replace(", ", ", page."));
         let literals = vec!["%L"; key.split(',').count()].join(", ");
+
         // Only the values that fit are fetched.
         let query = format!(
             "SELECT coalesce((
@@ -309,9 +348,13 @@ impl Rows {
             ) page WHERE earlier < {PAGE_SIZE} ORDER BY {key}",
             self.following(after)
         );
+
         let mut page = Page::new();
         for row in client.query_typed(&query, &[]).await? {
-            page.push((row.try_get(0)?, row.try_get(1)?));
+            page.push(PageRow {
+                text: row.try_get(0)?,
+                key: row.try_get(1)?,
+            });
         }
         Ok(page)
     }
@@ -325,24 +368,23 @@ async fn list_rows(source: &Side, shards: ShardRange) -> Result<Vec<Rows>, Postg
         size,
         condition: condition.to_owned(),
     };
+
     let moved = format!("shard >= {}", shards.start);
     let mut list = vec![
         rows("greenroom_shards", "entity_type, shard", "0", &moved),
         rows("greenroom_journal_shards", "journal", "0", &moved),
     ];
+
     let transaction = source.catalog.pool.begin().await?;
     let query = format!(
         "SELECT format('entity_type = %L AND shard = %L', entity_type, shard)
             FROM greenroom_shards WHERE {moved}"
     );
     for shard in transaction.query_typed(&query, &[]).await? {
-        list.push(rows(
-            "greenroom_records",
-            "key",
-            "length(value)",
-            shard.try_get(0)?,
-        ));
+        let condition = shard.try_get(0)?;
+        list.push(rows("greenroom_records", "key", "length(value)", condition));
     }
+
     // By keyspace, because an index scan does not stop at the upper bound of a row comparison.
     let query = format!(
         "SELECT format('journal = %L AND keyspace = %L', journal, number)
@@ -362,6 +404,7 @@ async fn list_rows(source: &Side, shards: ShardRange) -> Result<Vec<Rows>, Postg
         ));
     }
     transaction.finish("ROLLBACK").await?;
+
     if shards.start == 0 {
         list.extend([
             rows("greenroom_logs", "log", "0", "true"),
@@ -389,12 +432,14 @@ async fn copy(
             let mut page = source.run(|| read(source, rows, &after)).await?;
             // The empty page at the end shows that the target has no further rows.
             target.run(|| insert(target, rows, &after, &page)).await?;
+
             let count = page.len();
-            let Some((_, last)) = page.pop() else { break };
-            after = Some(last);
+            let Some(last) = page.pop() else { break };
+            after = Some(last.key);
             progress(MoveStep::Copied(count));
         }
     }
+
     // The fencing tokens of journals keep rising.
     let epoch = source.run(|| source.catalog.pool.new_epoch(0)).await?;
     target
@@ -405,7 +450,9 @@ async fn copy(
 
 async fn read(source: &Side, rows: &Rows, after: &Option<String>) -> Result<Page, PostgresError> {
     let transaction = source.catalog.pool.begin().await?;
-    let page = rows.page(&transaction, after, true).await?;
+    let page = rows
+        .page(&transaction, after, PageContent::WholeRows)
+        .await?;
     transaction.finish("ROLLBACK").await?;
     Ok(page)
 }
@@ -417,19 +464,26 @@ async fn insert(
     after: &Option<String>,
     page: &Page,
 ) -> Result<(), PostgresError> {
-    let (transaction, table) = (target.catalog.pool.begin().await?, rows.table);
+    let table = rows.table;
+    let transaction = target.catalog.pool.begin().await?;
+
     // A second process with the same move must not bring back rows that nodes have deleted.
     if Record::lock(&transaction).await?.state != RECEIVING {
         let reason = "another process has completed the copy; repeat the move to finish it";
         return Err(PostgresError::Mismatch(reason.to_owned()));
     }
-    let texts: Vec<_> = page.iter().map(|it| it.0.as_str()).collect();
+
+    let texts: Vec<_> = page.iter().map(|row| row.text.as_str()).collect();
     let sql =
         format!("INSERT INTO {table} SELECT * FROM unnest($1::{table}[]) ON CONFLICT DO NOTHING");
     transaction
         .execute_typed(&sql, &[(&texts, Type::TEXT_ARRAY)])
         .await?;
-    if rows.page(&transaction, after, true).await? != *page {
+
+    let stored = rows
+        .page(&transaction, after, PageContent::WholeRows)
+        .await?;
+    if stored != *page {
         return Err(PostgresError::Mismatch(format!(
             "its table {table} differs from that of the source; repeat the move with an empty \
              database"
@@ -446,17 +500,23 @@ async fn delete(
     to: &Record,
 ) -> Result<Option<(usize, String)>, PostgresError> {
     let transaction = source.catalog.pool.begin().await?;
+
     let mut page = Page::new();
     // Another process may have finished, and the database may have been reused since.
     if Record::lock(&transaction).await?.moving_to.as_ref() == Some(&to.database_id) {
-        page = rows.page(&transaction, after, false).await?;
+        page = rows
+            .page(&transaction, after, PageContent::KeysOnly)
+            .await?;
     }
-    if let Some((_, last)) = page.last() {
-        let (Rows { table, key, .. }, following) = (rows, rows.following(after));
+
+    if let Some(PageRow { key: last, .. }) = page.last() {
+        let Rows { table, key, .. } = rows;
+        let following = rows.following(after);
         let sql = format!("DELETE FROM {table} WHERE {following} AND ({key}) <= ({last})");
         transaction.batch_execute(&sql).await?;
     }
     transaction.finish("COMMIT").await?;
+
     let count = page.len();
-    Ok(page.pop().map(|(_, last)| (count, last)))
+    Ok(page.pop().map(|last| (count, last.key)))
 }

@@ -69,7 +69,12 @@ impl KnownAlarm {
             }
             known.latest = alarm;
         }
-        known.latest.reason.is_some() && !std::mem::replace(&mut known.is_watched, true)
+
+        let needs_watcher = known.latest.reason.is_some() && !known.is_watched;
+        if needs_watcher {
+            known.is_watched = true;
+        }
+        needs_watcher
     }
 
     /// Returns the version of the alarm, or `None` if it is cleared, which ends the watch.

@@ -51,13 +51,14 @@ impl Callback {
         task: Option<Task>,
         cause: Option<TraceParent>,
     ) -> Body {
-        let is_flattened = self.is_flattened;
+        let outcome = StoredOutcome {
+            result,
+            is_flattened: self.is_flattened,
+            task,
+        };
+
         Body {
-            outcome: Some(Box::new(StoredOutcome {
-                result,
-                is_flattened,
-                task,
-            })),
+            outcome: Some(Box::new(outcome)),
             cause: cause.map(Box::new),
             ..Body::message(self.command.clone())
         }
@@ -101,11 +102,8 @@ impl StoredTask {
         result: Result<Bytes, TaskError>,
     ) -> Option<Body> {
         let callback = self.callback.as_ref()?;
-        Some(callback.body(
-            result,
-            Some(self.summary.next_attempt(entity_type)),
-            self.cause,
-        ))
+        let task = self.summary.next_attempt(entity_type);
+        Some(callback.body(result, Some(task), self.cause))
     }
 }
 
@@ -125,7 +123,8 @@ impl TaskSummary {
     }
 
     pub(crate) fn set_error(&mut self, error: &str) {
-        self.error = Some(error[..error.floor_char_boundary(MAX_ERROR_LEN)].to_owned());
+        let len = error.floor_char_boundary(MAX_ERROR_LEN);
+        self.error = Some(error[..len].to_owned());
     }
 
     pub(crate) fn queue_key(&self) -> TaskKey<'_> {
@@ -183,6 +182,7 @@ impl<'a> TaskKey<'a> {
         let Some(([TASKS, texts @ ..], position)) = Position::split_off(bytes) else {
             return Err(corrupt(bytes));
         };
+
         let mut texts = texts.split(|byte| *byte == END);
         let mut next = || decode_text(bytes, texts.next().ok_or_else(|| corrupt(bytes))?);
         Ok(Self {

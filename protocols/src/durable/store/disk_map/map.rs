@@ -123,7 +123,12 @@ impl Disk {
         tables: BTreeMap<u64, SnapshotFile>,
     ) -> io::Result<&Tree> {
         let disk = Arc::downgrade(self);
-        let fail = move |error| disk.upgrade().map_or((), |disk| disk.fail(error));
+        let fail = move |error| {
+            if let Some(disk) = disk.upgrade() {
+                disk.fail(error);
+            }
+        };
+
         let tree = Tree::open(directory, tables, Arc::clone(&self.reserve), fail)?;
         Ok(self.tree.get_or_init(|| tree))
     }
@@ -141,6 +146,7 @@ impl Disk {
                 self.open(directory, BTreeMap::new())?
             }
         };
+
         tree.write(changes, removed_size)
     }
 }
@@ -194,6 +200,7 @@ impl DiskMap {
         let Some(mut damage) = self.damage() else {
             return Err(io::Error::other(error.clone()));
         };
+
         damage.is_state_valid = false;
         Err(damage.into())
     }
@@ -214,6 +221,7 @@ impl DiskMap {
         if let Some(tree) = self.disk.tree.get() {
             tree.reclaim();
         }
+
         // A snapshot links a table, but would have a further copy of the buffer.
         if self.buffer_size.max(self.removed_size) > MIN_RECLAIMED_BUFFER {
             self.flush();
@@ -245,6 +253,7 @@ impl DiskMap {
         if let Some(change) = self.flushing.get(key) {
             return Ok(change.as_deref().map(read));
         }
+
         let value = self.tree()?.map(|tree| tree.get(key)).transpose()?;
         Ok(value.flatten().as_deref().map(read))
     }
@@ -260,18 +269,25 @@ impl DiskMap {
         budget: &mut usize,
         jump: impl Fn(&[u8], &[u8]) -> Option<Vec<u8>>,
     ) -> io::Result<Excerpt> {
+        // A fork must not read the tree.
         self.tree()?;
+
         let from = |key: &[u8]| {
             self.buffer
                 .range::<[u8], _>((Bound::Included(key), Bound::Unbounded))
         };
-        let (mut changes, mut buffer) = (from(&keys.start), Changes::new());
-        let (mut count, mut is_truncated) = (0, false);
+        let mut changes = from(&keys.start);
+        let mut buffer = Changes::new();
+        let mut count = 0;
+        let mut is_truncated = false;
         while let Some((key, value)) = changes.next().filter(|(key, _)| key[..] < keys.end[..]) {
-            if *budget == 0 || (count == limit && value.is_some()) {
-                (keys.end, is_truncated) = (key.to_vec(), true);
+            let exceeds_limit = count == limit && value.is_some();
+            if *budget == 0 || exceeds_limit {
+                keys.end = key.to_vec();
+                is_truncated = true;
                 break;
             }
+
             buffer.insert(key.clone(), value.clone());
             if let Some(value) = value {
                 count += 1;
@@ -281,6 +297,7 @@ impl DiskMap {
                 }
             }
         }
+
         let map = Self {
             buffer,
             flushing: Arc::clone(&self.flushing),
@@ -309,10 +326,12 @@ impl DiskMap {
             Bound::Included(key) | Bound::Excluded([key @ .., 0]) => key == first,
             _ => false,
         };
-        match is_single_key {
+
+        if is_single_key {
             // The filters of the tables save most reads.
-            true => self.read(first, |value| visit(first, value)).map(drop),
-            false => self.merge((Bound::Included(first), last), visit),
+            self.read(first, |value| visit(first, value)).map(drop)
+        } else {
+            self.merge((Bound::Included(first), last), visit)
         }
     }
 
@@ -328,14 +347,18 @@ impl DiskMap {
             let Some(&(key, _)) = newer.peek() else {
                 return older.next();
             };
+
+            // The newer change of a key overrides the older one.
             older.next_if(|(older, _)| *older == key);
             let change = older.next_if(|(older, _)| *older < key);
             change.or_else(|| newer.next())
         })
         .peekable();
+
         let mut stops_at = |key: &[u8], value: Option<&[u8]>| {
             value.is_some_and(|value| visit(key, value).is_break())
         };
+
         let stored = self.tree()?.map(|tree| tree.range(keys));
         for entry in stored.into_iter().flatten() {
             let (key, value) = entry?;
@@ -347,11 +370,18 @@ impl DiskMap {
                     return Ok(());
                 }
             }
+
             if stops_at(&key, value) {
                 return Ok(());
             }
         }
-        changes.any(|(key, change)| stops_at(key, change.as_deref()));
+
+        // These keys follow the last one of the tree.
+        for (key, change) in changes {
+            if stops_at(key, change.as_deref()) {
+                break;
+            }
+        }
         Ok(())
     }
 
@@ -374,6 +404,7 @@ impl DiskMap {
     pub(crate) fn remove_range(&mut self, first: &[u8], last: Bound<&[u8]>) {
         /// The number of keys that are held in memory at a time.
         const PAGE_LEN: usize = 1_000;
+
         let mut next = Some(first.to_vec());
         while let Some(first) = next.take() {
             let mut keys = Vec::new();
@@ -385,8 +416,13 @@ impl DiskMap {
                 keys.push(key.to_vec());
                 ControlFlow::Continue(())
             });
-            scanned.unwrap_or_else(|error| self.fail(error));
-            keys.iter().for_each(|key| self.remove(key));
+            if let Err(error) = scanned {
+                self.fail(error);
+            }
+
+            for key in &keys {
+                self.remove(key);
+            }
         }
     }
 
@@ -395,10 +431,12 @@ impl DiskMap {
         if self.disk.error.get().is_some() {
             return;
         }
+
         self.buffer_size += change_size(key, value);
         if let Some(previous) = self.buffer.insert(key.into(), value.map(Into::into)) {
             self.buffer_size -= change_size(key, previous.as_deref());
         }
+
         // A few tombstones can stand for much space, which only their compaction frees.
         let size = self.buffer_size.max(self.removed_size / REMOVED_FACTOR);
         if size > self.buffer_limit && !self.is_fork {
@@ -411,19 +449,27 @@ impl DiskMap {
         let Some(parent) = self.disk.scratch_directory.clone() else {
             return;
         };
-        if (self.checkpoint.as_ref()).is_some_and(|previous| previous.wait().is_none()) {
+
+        if let Some(previous) = &self.checkpoint
+            && previous.wait().is_none()
+        {
             return;
         }
+
         self.disk.flushes.fetch_add(1, Ordering::SeqCst);
-        (self.flushing, self.buffer_size) = (Arc::new(take(&mut self.buffer)), 0);
+        self.flushing = Arc::new(take(&mut self.buffer));
+        self.buffer_size = 0;
         let removed_size = take(&mut self.removed_size);
-        let (disk, changes) = (Arc::clone(&self.disk), Arc::clone(&self.flushing));
+
+        let disk = Arc::clone(&self.disk);
+        let changes = Arc::clone(&self.flushing);
         let checkpoint = Arc::clone(self.checkpoint.insert(Arc::default()));
         let result = Arc::clone(&checkpoint);
         let write = move || {
             let written = without_panic(|| disk.write(&parent, &changes, removed_size));
             _ = result.set(written.map_err(|error| disk.fail(error)).ok());
         };
+
         // A blocking task of tokio could be queued behind tasks that wait for the replica.
         let thread = thread::Builder::new().name("greenroom-state".to_owned());
         if let Err(error) = thread.spawn(write) {
@@ -458,11 +504,17 @@ mod tests {
     fn entries(map: &DiskMap, first: &[u8], last: Bound<&[u8]>, limit: usize) -> Model {
         let mut entries = Model::new();
         map.scan(first, last, |key, value| {
-            assert!(entries.keys().next_back().is_none_or(|it| it[..] < *key));
+            assert!(
+                entries
+                    .keys()
+                    .next_back()
+                    .is_none_or(|previous| previous[..] < *key)
+            );
             entries.insert(key.to_vec(), value.to_vec());
-            match entries.len() < limit {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
+            if entries.len() < limit {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
             }
         })
         .unwrap();
@@ -480,7 +532,9 @@ mod tests {
         let mut writer = SnapshotWriter::new(&mut sink);
         DiskMap::write_snapshot(&[map], &mut writer).unwrap();
         writer.flush().unwrap();
-        let (mut source, mut copy) = (&bytes[..], DiskMap::new(directory, BUFFER_SIZE));
+
+        let mut source = &bytes[..];
+        let mut copy = DiskMap::new(directory, BUFFER_SIZE);
         let mut reader = SnapshotReader::new(&mut source, bytes.len() as u64, directory);
         DiskMap::read_snapshot(&mut [&mut copy], &mut reader).unwrap();
         assert!(reader.is_at_end());
@@ -495,6 +549,7 @@ mod tests {
             ControlFlow::Continue(())
         });
         scanned.unwrap();
+
         let is_start = excerpt.is_truncated() && !found.is_empty() && expected.starts_with(&found);
         assert!(found == expected || is_start || !excerpt.is_current());
     }
@@ -502,16 +557,20 @@ mod tests {
     #[test]
     fn map_and_the_snapshots_of_its_forks_match_a_btree_map() {
         let directory = tempfile::tempdir().unwrap();
-        let (mut map, mut model) = (DiskMap::new(directory.path(), BUFFER_SIZE), Model::new());
-        let (mut rng, mut forks) = (ChaCha8Rng::seed_from_u64(1), Vec::new());
+        let mut map = DiskMap::new(directory.path(), BUFFER_SIZE);
+        let mut model = Model::new();
+        let mut rng = ChaCha8Rng::seed_from_u64(1);
+        let mut forks = Vec::new();
         let mut excerpts = std::collections::VecDeque::new();
+
         for step in 0..6_000_u32 {
             let number = rng.next_u32() % 600;
-            let (key, last) = (number.to_be_bytes(), (number + 5).to_be_bytes());
+            let key = number.to_be_bytes();
+            let last = (number + 5).to_be_bytes();
             match rng.next_u32() % 16 {
                 0 => {
                     map.remove_range(&key, Bound::Included(&last));
-                    model.retain(|it, _| it[..] < key[..] || it[..] > last[..]);
+                    model.retain(|stored, _| stored[..] < key[..] || stored[..] > last[..]);
                 }
                 1..4 => {
                     map.remove(&key);
@@ -523,6 +582,7 @@ mod tests {
                     model.insert(key.to_vec(), value);
                 }
             }
+
             assert_eq!(
                 map.read(&last, |_| ()).unwrap().is_some(),
                 model.contains_key(&last[..])
@@ -533,21 +593,26 @@ mod tests {
                     .iter()
                     .eq(expected)
             );
+
             let excerpt = map.excerpt(key.to_vec()..last.to_vec(), 2, &mut 6_000, |_, _| None);
             let expected = model.range(key.to_vec()..last.to_vec());
             let expected: Vec<_> = expected
-                .map(|(key, it)| (key.clone(), it.clone()))
+                .map(|(key, value)| (key.clone(), value.clone()))
                 .collect();
             excerpts.push_back((excerpt.unwrap(), expected));
-            if let Some((excerpt, expected)) = excerpts.pop_front_if(|_| step >= 50) {
+            if step >= 50
+                && let Some((excerpt, expected)) = excerpts.pop_front()
+            {
                 check_excerpt(&excerpt, &expected);
             }
+
             if step % 1_000 == 0 {
                 forks.push((map.fork(), model.clone()));
             } else if step % 1_900 == 0 {
                 map = copy_through_snapshot(&map, directory.path());
             }
         }
+
         assert!(map.checkpoint.is_some());
         drop(map);
         for (fork, model) in forks {
@@ -583,16 +648,22 @@ mod tests {
                 .arg(std::env::current_exe().unwrap());
             let output = command.output().unwrap();
             let text = String::from_utf8_lossy(&output.stdout);
-            return assert!(text.contains(" 1 passed"), "{text}");
+            assert!(text.contains(" 1 passed"), "{text}");
+            return;
         }
+
         let directory = tempfile::tempdir().unwrap();
-        let (mut map, mut model) = (DiskMap::new(directory.path(), 4_096), Model::new());
+        let mut map = DiskMap::new(directory.path(), 4_096);
+        let mut model = Model::new();
+
         thread::scope(|scope| {
             let worker = scope.spawn(|| {
                 for number in 0..400_u32 {
-                    let (key, value) = ((number * 7 % 150).to_be_bytes(), [number as u8; 300]);
+                    let key = (number * 7 % 150).to_be_bytes();
+                    let value = [number as u8; 300];
                     map.insert(&key, &value);
                     model.insert(key.to_vec(), value.to_vec());
+
                     if number % 40 == 39 {
                         assert!(entries(&map, &[], Bound::Unbounded, usize::MAX) == model);
                     }
@@ -613,8 +684,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let mut map = DiskMap::new(directory.path(), BUFFER_SIZE);
         let model: Model = (0..80).map(|key| (vec![key], vec![key; 1_000])).collect();
-        model.iter().for_each(|(key, value)| map.insert(key, value));
+        for (key, value) in &model {
+            map.insert(key, value);
+        }
         map.reclaim();
+
         let length = copy_through_snapshot(&map, directory.path()).files()[0].length() as usize;
         let offsets = (0..length)
             .step_by(1_999)
@@ -626,6 +700,7 @@ mod tests {
             let mut bytes = std::fs::read(&path).unwrap();
             bytes[offset] ^= 1 << (offset % 8);
             std::fs::write(&path, bytes).unwrap();
+
             for (key, value) in &model {
                 match copy.read(key, <[u8]>::to_vec) {
                     Ok(read) => assert_eq!(read.as_ref(), Some(value)),
@@ -633,6 +708,7 @@ mod tests {
                 }
             }
             copy.check().unwrap();
+
             if copy.damage().is_some() && offset < 80_000 {
                 detected += 1;
                 copy.remove_range(&[], Bound::Unbounded);
@@ -640,6 +716,7 @@ mod tests {
                 assert!(!damage.is_state_valid);
             }
         }
+
         assert!(detected >= 40);
     }
 
@@ -658,10 +735,13 @@ mod tests {
     fn removed_values_leave_the_next_snapshot_without_further_writes() {
         let directory = tempfile::tempdir().unwrap();
         let mut map = DiskMap::new(directory.path(), BUFFER_SIZE);
-        let values = (0..u8::MAX).map(|key| ([key], vec![key; BUFFER_SIZE / 16]));
-        values.for_each(|(key, value)| map.insert(&key, &value));
+        for key in 0..u8::MAX {
+            map.insert(&[key], &vec![key; BUFFER_SIZE / 16]);
+        }
+
         let mut map = copy_through_snapshot(&map, directory.path());
         map.remove_range(&[], Bound::Unbounded);
+
         let is_reclaimed = |_| {
             thread::sleep(std::time::Duration::from_millis(20));
             let checkpoint = map.checkpoint.as_ref().unwrap().wait().as_ref().unwrap();
@@ -674,12 +754,16 @@ mod tests {
     #[test]
     fn large_range_is_removed_and_reversed_range_is_empty() {
         let mut map = DiskMap::default();
-        (0..2_500_u32).for_each(|key| map.insert(&key.to_be_bytes(), &[]));
+        for key in 0..2_500_u32 {
+            map.insert(&key.to_be_bytes(), &[]);
+        }
+
         map.remove_range(&[1], Bound::Included(&[0]));
         map.remove_range(
             &1_u32.to_be_bytes(),
             Bound::Excluded(&2_499_u32.to_be_bytes()),
         );
+
         let keys = entries(&map, &[], Bound::Unbounded, usize::MAX).into_keys();
         assert!(keys.eq([0_u32, 2_499].map(u32::to_be_bytes)));
     }

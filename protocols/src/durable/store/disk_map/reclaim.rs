@@ -34,11 +34,13 @@ impl Reclamation {
         };
         let keys = &table.metadata.key_range;
         self.cursor = Some(keys.max().clone());
+
         // `drop_range` drops these, and not only `table`.
         let dropped = tables_within(tree, keys);
         let Some(entries) = replacement(tree, &table, &dropped)? else {
             return Ok(true);
         };
+
         let mut ingestion = tree.ingestion()?;
         for (key, value) in entries {
             match value {
@@ -47,11 +49,9 @@ impl Reclamation {
             }
         }
         ingestion.finish()?;
+
         // The entries would be lost if a new table were among those to drop.
-        let ids = |tables: &[Table]| tables.iter().map(Table::id).collect::<Vec<_>>();
-        let mut tables = [ids(&dropped), ids(&tables_within(tree, keys))];
-        tables.iter_mut().for_each(|ids| ids.sort_unstable());
-        if tables[0] == tables[1] {
+        if sorted_ids(&dropped) == sorted_ids(&tables_within(tree, keys)) {
             tree.drop_range(keys.min().clone()..=keys.max().clone())?;
         }
         Ok(true)
@@ -60,17 +60,31 @@ impl Reclamation {
     /// Returns the first table after the cursor from which a tombstone may remove something.
     fn next_table(&self, tree: &AnyTree) -> Option<Table> {
         let version = tree.current_version();
-        let removals = version.iter_tables().filter(|it| it.tombstone_count() > 0);
-        let removals: Vec<_> = removals.map(|it| &it.metadata.key_range).collect();
+        let removals = version
+            .iter_tables()
+            .filter(|table| table.tombstone_count() > 0);
+        let removals: Vec<_> = removals.map(|table| &table.metadata.key_range).collect();
+
         let last_level = version.iter_levels().last()?;
         let tables = last_level.iter().flat_map(|run| run.iter());
         let tables = tables.filter(|table| {
             let keys = &table.metadata.key_range;
-            Some(keys.min()) > self.cursor.as_ref()
-                && removals.iter().any(|it| it.overlaps_with_key_range(keys))
+            let is_after_cursor = Some(keys.min()) > self.cursor.as_ref();
+            is_after_cursor
+                && removals
+                    .iter()
+                    .any(|removal| removal.overlaps_with_key_range(keys))
         });
-        tables.min_by_key(|it| it.metadata.key_range.min()).cloned()
+        tables
+            .min_by_key(|table| table.metadata.key_range.min())
+            .cloned()
     }
+}
+
+fn sorted_ids(tables: &[Table]) -> Vec<u64> {
+    let mut ids: Vec<_> = tables.iter().map(Table::id).collect();
+    ids.sort_unstable();
+    ids
 }
 
 fn tables_within(tree: &AnyTree, keys: &KeyRange) -> Vec<Table> {
@@ -86,20 +100,26 @@ fn replacement(
     oldest: &Table,
     dropped: &[Table],
 ) -> lsm_tree::Result<Option<BTreeMap<Slice, Option<Slice>>>> {
-    let (mut entries, mut size) = (BTreeMap::new(), 0);
-    let (mut total, mut garbage) = (0, 0);
+    let mut entries = BTreeMap::new();
+    let mut size = 0;
+    let mut total = 0;
+    let mut garbage = 0;
+
     for table in dropped {
+        let is_oldest = table.id() == oldest.id();
         for stored in table.iter() {
             let stored = stored?;
-            let (key, is_oldest) = (stored.key.user_key, table.id() == oldest.id());
+            let key = stored.key.user_key;
             let value = tree.get(&key, SeqNo::MAX)?;
             let stored_size = key.len() + stored.value.len();
             total += stored_size;
+
             // A newer table's tombstone may hide an entry of a table that stays.
             if value.is_none() && is_oldest {
                 garbage += stored_size;
                 continue;
             }
+
             size += key.len() + value.as_ref().map_or(0, |value| value.len());
             if size > MAX_STEP_SIZE {
                 return Ok(None);
@@ -107,10 +127,13 @@ fn replacement(
             entries.insert(key, value);
         }
     }
+
     // This key makes the new table reach beyond the range that is dropped.
     let next = Slice::from([&oldest.metadata.key_range.max()[..], &[0]].concat());
     entries.insert(next.clone(), tree.get(&next, SeqNo::MAX)?);
-    Ok((garbage * GARBAGE_RATIO >= total).then_some(entries))
+
+    let is_worthwhile = garbage * GARBAGE_RATIO >= total;
+    Ok(is_worthwhile.then_some(entries))
 }
 
 #[cfg(test)]
@@ -147,13 +170,17 @@ mod tests {
         for seed in 0..6 {
             let directory = tempfile::tempdir().unwrap();
             let config = Config::new(directory.path(), Default::default(), Default::default());
-            let (tree, mut model) = (config.open().unwrap(), Model::new());
+            let tree = config.open().unwrap();
+            let mut model = Model::new();
             let rng = &mut ChaCha8Rng::seed_from_u64(seed);
+
             write(&tree, &mut model, (0..2_000).collect(), 0, rng);
             tree.major_compact(100 << 10, SeqNo::MAX).unwrap();
+
             // Values that the short tables below remove, in a table that no step drops.
             write(&tree, &mut model, (0..2_000).step_by(9).collect(), 0, rng);
             tree.compact(Arc::new(MoveDown(0, 5)), SeqNo::MAX).unwrap();
+
             let wide = (0..2_000).filter(|key| key % 9 != 0).collect::<Vec<_>>();
             write(
                 &tree,
@@ -166,20 +193,24 @@ mod tests {
                 let first = rng.next_u32() % 1_980;
                 write(&tree, &mut model, (first..first + 20).collect(), 70, rng);
             }
-            let (before, mut pass) = (tree.disk_space(), Reclamation::default());
+
+            let before = tree.disk_space();
+            let mut pass = Reclamation::default();
             while pass.step(&tree).unwrap() {
                 if seed % 2 == 0 {
                     let strategy = Leveled::default().with_table_target_size(100 << 10);
                     tree.compact(Arc::new(strategy), SeqNo::MAX).unwrap();
                 }
+
                 let entries = tree
                     .iter(SeqNo::MAX, None)
-                    .map(|it| it.into_inner().unwrap());
+                    .map(|entry| entry.into_inner().unwrap());
                 let expected = model
                     .iter()
-                    .map(|(key, it)| (key[..].into(), it[..].into()));
+                    .map(|(key, value)| (key[..].into(), value[..].into()));
                 assert!(entries.eq(expected), "seed {seed}");
             }
+
             assert!(tree.disk_space() < before * 7 / 10, "seed {seed}");
         }
     }

@@ -19,6 +19,27 @@ pub(super) struct ScratchDirectory {
 
 impl ScratchDirectory {
     pub(super) fn create(parent: &Path) -> io::Result<Self> {
+        Self::delete_abandoned(parent)?;
+
+        let mut builder = tempfile::Builder::new();
+        #[cfg(unix)]
+        builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+        let directory = builder.prefix(PREFIX).tempdir_in(parent)?;
+
+        // The file gets its name once it is locked, so that no other process finds it unlocked.
+        let unnamed = directory.path().join("lock.new");
+        let lock = File::create_new(&unnamed)?;
+        lock.lock()?;
+        fs::rename(unnamed, directory.path().join(LOCK))?;
+
+        Ok(Self {
+            directory,
+            _lock: lock,
+        })
+    }
+
+    /// Deletes the scratch directories in `parent` that no process has locked.
+    fn delete_abandoned(parent: &Path) -> io::Result<()> {
         for entry in fs::read_dir(parent)? {
             let entry = entry?;
             if entry.file_name().to_string_lossy().starts_with(PREFIX)
@@ -29,19 +50,7 @@ impl ScratchDirectory {
                 drop(fs::remove_dir_all(entry.path()));
             }
         }
-        let mut builder = tempfile::Builder::new();
-        #[cfg(unix)]
-        builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
-        let directory = builder.prefix(PREFIX).tempdir_in(parent)?;
-        // The file gets its name once it is locked, so that no other process finds it unlocked.
-        let unnamed = directory.path().join("lock.new");
-        let lock = File::create_new(&unnamed)?;
-        lock.lock()?;
-        fs::rename(unnamed, directory.path().join(LOCK))?;
-        Ok(Self {
-            directory,
-            _lock: lock,
-        })
+        Ok(())
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -57,12 +66,14 @@ mod tests {
     fn only_abandoned_directories_are_deleted() {
         let parent = tempfile::tempdir().unwrap();
         let create = || ScratchDirectory::create(parent.path()).unwrap();
-        let (used, other) = (create(), parent.path().join("other"));
+        let used = create();
+        let other = parent.path().join("other");
         let abandoned = parent.path().join(format!("{PREFIX}abandoned"));
         for directory in [&other, &abandoned] {
             fs::create_dir(directory).unwrap();
             File::create(directory.join(LOCK)).unwrap();
         }
+
         let _new = create();
         let exist = [used.path(), &other, &abandoned].map(Path::exists);
         assert_eq!(exist, [true, true, false]);

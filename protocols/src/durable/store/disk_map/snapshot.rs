@@ -30,21 +30,34 @@ impl DiskMap {
     ) -> Result<(), CodecError> {
         let mut checkpoints = Vec::new();
         for map in maps {
-            let checkpoint = map.checkpoint.as_ref().and_then(|it| it.wait().as_ref());
-            checkpoints.push(checkpoint.map(|it| Arc::clone(&it.lock())));
+            let checkpoint = map
+                .checkpoint
+                .as_ref()
+                .and_then(|pending| pending.wait().as_ref());
+            checkpoints.push(checkpoint.map(|shared| Arc::clone(&shared.lock())));
             map.check_in_snapshot()?;
         }
-        let manifest = |it: &Option<Arc<Checkpoint>>| Some(it.as_ref()?.manifest.clone());
+
+        let manifest =
+            |checkpoint: &Option<Arc<Checkpoint>>| Some(checkpoint.as_ref()?.manifest.clone());
         let manifests: Vec<_> = checkpoints.iter().map(manifest).collect();
-        let files = checkpoints.iter().flatten().flat_map(|it| &it.files);
+        let files = checkpoints
+            .iter()
+            .flatten()
+            .flat_map(|checkpoint| &checkpoint.files);
         let files: Vec<_> = files.collect();
+
         writer.write(VERSION, &manifests)?;
         writer.write_files(&files)?;
-        maps.iter().try_for_each(|map| map.write_buffer(writer))
+        for map in maps {
+            map.write_buffer(writer)?;
+        }
+        Ok(())
     }
 
     fn write_buffer(&self, writer: &mut SnapshotWriter<'_>) -> Result<(), CodecError> {
-        let (mut block, mut changes) = (Vec::new(), self.buffer.iter().peekable());
+        let mut block = Vec::new();
+        let mut changes = self.buffer.iter().peekable();
         while let Some((key, value)) = changes.next() {
             let bytes = serde_bytes::Bytes::new;
             let change = (bytes(key), value.as_deref().map(bytes));
@@ -53,6 +66,7 @@ impl DiskMap {
                 writer.write(VERSION, &Bytes::from(take(&mut block)))?;
             }
         }
+
         writer.write(VERSION, &Bytes::new())
     }
 
@@ -61,11 +75,17 @@ impl DiskMap {
         maps: &mut [&mut Self],
         reader: &mut SnapshotReader<'_>,
     ) -> Result<(), CodecError> {
-        let manifests: Vec<Option<Manifest>> = reader.read(VERSION, |it| it.unsupported())?;
+        let manifests: Vec<Option<Manifest>> = reader.read(VERSION, |other| other.unsupported())?;
         if let Err(error) = Self::open_trees(maps, &manifests, reader) {
-            maps.iter().for_each(|map| map.fail(&error));
+            for map in maps.iter() {
+                map.fail(&error);
+            }
         }
-        maps.iter_mut().try_for_each(|map| map.read_buffer(reader))
+
+        for map in maps {
+            map.read_buffer(reader)?;
+        }
+        Ok(())
     }
 
     fn open_trees(
@@ -73,7 +93,8 @@ impl DiskMap {
         manifests: &[Option<Manifest>],
         reader: &mut SnapshotReader<'_>,
     ) -> io::Result<()> {
-        let (mut trees, mut paths) = (Vec::new(), Vec::new());
+        let mut trees = Vec::new();
+        let mut paths = Vec::new();
         for (map, manifest) in maps.iter_mut().zip(manifests) {
             let Some(manifest) = manifest else { continue };
             let directory =
@@ -81,6 +102,7 @@ impl DiskMap {
             paths.extend(manifest.prepare(directory.path())?);
             trees.push((map, manifest, directory));
         }
+
         let mut files = reader.read_files(&paths)?.into_iter();
         for (map, manifest, directory) in trees {
             map.open(directory, manifest.take_tables(&mut files))?;
@@ -95,18 +117,20 @@ impl DiskMap {
             if block.is_empty() {
                 return Ok(());
             }
+
             let mut rest = &block[..];
             while !rest.is_empty() {
-                let (key, value);
-                ((key, value), rest) = postcard::take_from_bytes(rest)
+                let ((key, value), remaining) = postcard::take_from_bytes(rest)
                     .map_err(|error| CodecError::new(error.to_string()))?;
                 self.change(key, value);
+                rest = remaining;
             }
         }
     }
 
     fn check_in_snapshot(&self) -> Result<(), CodecError> {
-        self.check().map_err(|it| CodecError::new(it.to_string()))
+        self.check()
+            .map_err(|error| CodecError::new(error.to_string()))
     }
 }
 
@@ -118,6 +142,7 @@ impl Serialize for DiskMap {
             entries.push([key, value].map(Bytes::copy_from_slice));
             ControlFlow::Continue(())
         });
+
         scanned.map_err(ser::Error::custom)?;
         self.check().map_err(ser::Error::custom)?;
         entries.serialize(serializer)

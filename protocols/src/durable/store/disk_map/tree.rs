@@ -111,6 +111,13 @@ pub(super) struct Checkpoint {
 /// A checkpoint that compaction replaces by one with the same entries, until the next write.
 pub(super) type SharedCheckpoint = Arc<Mutex<Arc<Checkpoint>>>;
 
+/// A reclamation that is in progress.
+struct Pass {
+    reclamation: Reclamation,
+    /// The free bytes of the disk that it must leave.
+    kept_space: u64,
+}
+
 fn io_error(error: lsm_tree::Error) -> io::Error {
     match error {
         lsm_tree::Error::Io(error) => error,
@@ -129,6 +136,7 @@ impl Manifest {
         with_descriptor(|| fs::write(directory.join(CURRENT), &self.current_file))?;
         let version_file = directory.join(format!("v{}", self.version));
         with_descriptor(|| fs::write(&version_file, &self.version_file))?;
+
         fs::create_dir(directory.join(TABLES))?;
         let path = |id: &u64| directory.join(TABLES).join(id.to_string());
         Ok(self.tables.iter().map(path).collect())
@@ -165,23 +173,27 @@ impl Tree {
         };
         let tree = without_panic(|| reserve.run(open))?;
         counter.set(tree.get_highest_seqno().map_or(1, |highest| highest + 1));
+
         let quiet_writes = if tables.is_empty() {
             0
         } else {
             REPLAYED_BUFFERS
         };
+
+        // What the tombstones from before the start have removed is not known.
+        let removed_size = tree.disk_space() * u64::from(tree.tombstone_count() > 0);
         let files = Arc::new(Files {
             damage: OnceLock::new(),
-            // What the tombstones from before the start have removed is not known.
-            removed_size: (tree.disk_space() * u64::from(tree.tombstone_count() > 0)).into(),
-            garbage_size: 0.into(),
-            is_space_low: false.into(),
+            removed_size: AtomicU64::new(removed_size),
+            garbage_size: AtomicU64::new(0),
+            is_space_low: AtomicBool::new(false),
             tree,
             tables: Mutex::new(tables),
             latest: Mutex::default(),
             directory,
             reserve,
         });
+
         let (compactor, wakeups) = mpsc::sync_channel(1);
         let compacted = Arc::clone(&files);
         let compact = move || {
@@ -195,6 +207,7 @@ impl Tree {
         };
         let thread = thread::Builder::new().name("greenroom-compaction".to_owned());
         thread.spawn(compact)?;
+
         Ok(Self {
             files,
             compactor,
@@ -215,6 +228,7 @@ impl Tree {
             let woken = self.compactor.send(());
             woken.map_err(|_| io::Error::other("the compaction has failed"))?;
         }
+
         let mut latest = self.files.latest.lock();
         self.files.reserve.run(|| {
             let mut table = tree.ingestion().map_err(io_error)?;
@@ -227,13 +241,18 @@ impl Tree {
             }
             table.finish().map_err(io_error)
         })?;
+
         let checkpoint = Arc::new(Mutex::new(self.files.checkpoint()?));
         *latest = Arc::downgrade(&checkpoint);
-        (self.files.removed_size).fetch_add(removed_size as u64, Relaxed);
-        (self.files.garbage_size).fetch_add(removed_size as u64, Relaxed);
+
+        let removed_size = removed_size as u64;
+        self.files.removed_size.fetch_add(removed_size, Relaxed);
+        self.files.garbage_size.fetch_add(removed_size, Relaxed);
+
         let count_down = |count: usize| count.checked_sub(1);
-        let is_quiet = self.quiet_writes.try_update(Relaxed, Relaxed, count_down);
-        if is_quiet.is_err() || self.files.is_sparse() {
+        let counted = self.quiet_writes.try_update(Relaxed, Relaxed, count_down);
+        let is_quiet = counted.is_ok();
+        if !is_quiet || self.files.is_sparse() {
             let _ = self.compactor.try_send(());
         }
         Ok(checkpoint)
@@ -266,6 +285,7 @@ impl Tree {
         let get = || tree.get(key, LATEST).map_err(io_error);
         // The first attempt is outside of the reserve, which takes a lock.
         let value = get().or_else(|_| reserve.run(get));
+
         let keys = (Bound::Included(key), Bound::Included(key));
         value.map_err(|error| self.files.diagnose(error, keys))
     }
@@ -279,6 +299,7 @@ impl Tree {
             let entry = entries.next().map(Guard::into_inner);
             entry.transpose().map_err(io_error)
         };
+
         let (start, end) = keys;
         let mut entries = tree.range::<&[u8], _>(keys, LATEST, None);
         let mut last = None::<Slice>;
@@ -291,6 +312,7 @@ impl Tree {
                     next(&mut entries)
                 })
             });
+
             let rest = (last.as_deref().map_or(start, Bound::Excluded), end);
             let entry = entry.map_err(|error| self.files.diagnose(error, rest));
             let entry = entry.transpose()?;
@@ -306,15 +328,20 @@ impl Files {
     }
 
     fn read_checkpoint(&self) -> io::Result<Arc<Checkpoint>> {
-        let (tree, directory) = (&self.tree, &self.directory);
+        let Self {
+            tree, directory, ..
+        } = self;
         let read = |name: &str| fs::read(directory.path().join(name)).map(Bytes::from);
         loop {
             let version = tree.current_version();
-            let (current_file, version_file) = (read(CURRENT), read(&format!("v{}", version.id())));
+            let current_file = read(CURRENT);
+            let version_file = read(&format!("v{}", version.id()));
+
             // A compaction replaces both files. This call waits for one that is doing so.
             if tree.current_version().id() != version.id() {
                 continue;
             }
+
             let tables: Vec<_> = version.iter_tables().cloned().collect();
             return Ok(Arc::new(Checkpoint {
                 manifest: Manifest {
@@ -336,19 +363,25 @@ impl Files {
             let checkpoint = self.checkpoint().ok()?;
             let mut files = checkpoint.tables.iter().zip(&checkpoint.files);
             files.find_map(|(table, file)| {
-                let is_read = table.metadata.key_range.overlaps_with_bounds(&keys);
-                let error = is_read.then(|| file.verify())?.err()?;
+                if !table.metadata.key_range.overlaps_with_bounds(&keys) {
+                    return None;
+                }
+
+                let error = file.verify().err()?;
                 let is_damage = matches!(error.kind(), InvalidData | NotFound);
                 is_damage.then(|| error.to_string())
             })
         };
-        // The checksums of the files do not cover damage from before they were computed.
-        let unnamed = || format!("{error} in {}", self.directory.path().display());
-        let reason = self.damage.get().cloned().or_else(search);
-        match reason.or_else(|| (error.kind() == InvalidData).then(unnamed)) {
-            Some(reason) => Damage::of_file(self.damage.get_or_init(|| reason).clone()).into(),
-            None => error,
-        }
+
+        let reason = match self.damage.get().cloned().or_else(search) {
+            Some(reason) => reason,
+            // The checksums of the files do not cover damage from before they were computed.
+            None if error.kind() == InvalidData => {
+                format!("{error} in {}", self.directory.path().display())
+            }
+            None => return error,
+        };
+        Damage::of_file(self.damage.get_or_init(|| reason).clone()).into()
     }
 
     /// Returns whether a full compaction would free much, and is possible.
@@ -356,6 +389,7 @@ impl Files {
         let tombstones = self.tree.tombstone_count();
         // By their number alone, small records would cause the rewriting of large ones.
         let freed = self.garbage_size.load(Relaxed) + tombstones * TOMBSTONE_SIZE;
+
         tombstones * 4 > self.tree.approximate_len() as u64
             && freed * 4 > self.tree.disk_space()
             && self.can_compact_at_once()
@@ -364,10 +398,8 @@ impl Files {
     /// Returns whether a full compaction would not take long, and has room for its tables.
     fn can_compact_at_once(&self) -> bool {
         let size = self.tree.disk_space();
-        size <= MAX_FULL_COMPACTION_SIZE
-            && self
-                .available_space()
-                .is_none_or(|it| size + size / 2 <= it)
+        let has_room = |available: u64| size + size / 2 <= available;
+        size <= MAX_FULL_COMPACTION_SIZE && self.available_space().is_none_or(has_room)
     }
 
     /// Returns the free bytes of the disk, if the file system reports them.
@@ -376,9 +408,10 @@ impl Files {
     }
 
     /// Takes the next step toward freeing removed entries, if the disk is full. `pass` is the one
-    /// in progress, and the space that it must leave. Returns whether there was a step.
-    fn reclaim(&self, pass: &mut Option<(Reclamation, u64)>) -> io::Result<bool> {
-        let is_due = self.is_space_low.swap(false, Relaxed)
+    /// in progress. Returns whether there was a step.
+    fn reclaim(&self, pass: &mut Option<Pass>) -> io::Result<bool> {
+        let is_space_low = self.is_space_low.swap(false, Relaxed);
+        let is_due = is_space_low
             && self.removed_size.load(Relaxed) > self.tree.disk_space() / RECLAMATION_RATIO;
         if is_due && pass.is_none() {
             self.removed_size.store(0, Relaxed);
@@ -388,25 +421,35 @@ impl Files {
                         .major_compact(TABLE_SIZE, LATEST)
                         .map_err(io_error)
                 };
-                return self.reserve.run(compact).map(|()| true);
+                self.reserve.run(compact)?;
+                return Ok(true);
             }
-            let kept = self
-                .available_space()
-                .map_or(0, |it| it / 2)
-                .max(MAX_STEP_SIZE as u64);
-            *pass = Some((Reclamation::default(), kept));
+
+            let half_of_available = self.available_space().map_or(0, |available| available / 2);
+            *pass = Some(Pass {
+                reclamation: Reclamation::default(),
+                kept_space: half_of_available.max(MAX_STEP_SIZE as u64),
+            });
         }
-        // The last snapshot keeps the old tables, so the pass waits for the next one.
-        let has_room = |kept| self.available_space().is_none_or(|it| it > kept);
-        let reclamation = pass.as_mut().filter(|(_, kept)| has_room(*kept));
-        let Some((reclamation, _)) = reclamation else {
+
+        let Some(Pass {
+            reclamation,
+            kept_space,
+        }) = pass.as_mut()
+        else {
             return Ok(false);
         };
+
+        // The last snapshot keeps the old tables, so the pass waits for the next one.
+        let available = self.available_space();
+        if available.is_some_and(|available| available <= *kept_space) {
+            return Ok(false);
+        }
+
         let _no_writes = self.latest.lock();
-        if !self
-            .reserve
-            .run(|| reclamation.step(&self.tree).map_err(io_error))?
-        {
+        let step = || reclamation.step(&self.tree).map_err(io_error);
+        let has_stepped = self.reserve.run(step)?;
+        if !has_stepped {
             *pass = None;
         }
         Ok(true)
@@ -423,33 +466,48 @@ impl Files {
             .iter()
             .map(describe)
             .collect::<io::Result<Vec<_>>>()?;
+
         *known = tables.iter().map(Table::id).zip(files.clone()).collect();
         Ok(files)
     }
 
     fn compact(&self, wakeups: &Receiver<()>) -> io::Result<()> {
         let strategy = Arc::new(Leveled::default().with_table_target_size(TABLE_SIZE));
-        let (tree, mut is_idle, mut reclamation) = (&self.tree, true, None);
+        let tree = &self.tree;
+        let mut is_idle = true;
+        let mut pass = None;
+
         loop {
-            match wakeups.try_recv() {
-                Err(TryRecvError::Disconnected) => return Ok(()),
-                Err(TryRecvError::Empty) if is_idle && wakeups.recv().is_err() => return Ok(()),
-                _ => {}
+            let is_open = match wakeups.try_recv() {
+                Err(TryRecvError::Disconnected) => false,
+                Err(TryRecvError::Empty) if is_idle => wakeups.recv().is_ok(),
+                _ => true,
+            };
+            if !is_open {
+                return Ok(());
             }
+
             let before = tree.current_version().id();
-            let compact = || match self.is_sparse() {
-                true => {
+            let compact = || {
+                if self.is_sparse() {
                     self.garbage_size.store(0, Relaxed);
                     tree.major_compact(TABLE_SIZE, LATEST)
+                } else {
+                    tree.compact(strategy.clone(), LATEST)
                 }
-                false => tree.compact(strategy.clone(), LATEST),
             };
             self.reserve.run(|| compact().map_err(io_error))?;
-            is_idle = tree.current_version().id() == before && !self.reclaim(&mut reclamation)?;
+
+            is_idle = tree.current_version().id() == before;
+            if is_idle {
+                let has_reclaimed = self.reclaim(&mut pass)?;
+                is_idle = !has_reclaimed;
+            }
+
             // This frees the replaced tables. It also computes the checksums of the new ones, which
             // could otherwise cover damage that occurs before the next write.
             let latest = self.latest.lock();
-            if let Some(shared) = latest.upgrade().filter(|_| !is_idle) {
+            if !is_idle && let Some(shared) = latest.upgrade() {
                 let checkpoint = self.checkpoint()?;
                 *shared.lock() = checkpoint;
             }
@@ -468,12 +526,14 @@ mod tests {
         let mut tree = Tree::open(directory, BTreeMap::new(), Arc::default(), drop).unwrap();
         // Ends the compaction, which would race with the checks.
         tree.compactor = mpsc::sync_channel(1).0;
+
         let write = |keys: std::ops::Range<u32>, len: Option<usize>, removed_size| {
-            let change = |key: u32| (key.to_be_bytes().into(), len.map(|it| vec![1; it].into()));
+            let change = |key: u32| (key.to_be_bytes().into(), len.map(|len| vec![1; len].into()));
             tree.write(&keys.map(change).collect(), removed_size)
                 .unwrap();
             tree.files.is_sparse()
         };
+
         assert!(!write(0..50, Some(100_000), 0));
         assert!(!write(50..3_050, Some(20), 0));
         assert!(!write(50..3_050, None, 3_000 * 20));

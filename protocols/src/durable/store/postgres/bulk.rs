@@ -102,14 +102,13 @@ async fn check_stopped(pool: &PostgresPool, name: &str) -> Result<(), Failure> {
             (&name, Type::TEXT),
             (&QUIET_TIME.as_secs_f64(), Type::FLOAT8),
         ];
-        if !pool
-            .call(HAS_NODES, &parameters, Duration::ZERO)
-            .await?
-            .try_get::<_, bool>(0)?
-        {
+        let row = pool.call(HAS_NODES, &parameters, Duration::ZERO).await?;
+        let has_nodes: bool = row.try_get(0)?;
+        if !has_nodes {
             return Ok(());
         }
     }
+
     Err(format!("it is in use by connections named {name:?}; stop all nodes first").into())
 }
 
@@ -124,15 +123,18 @@ impl BulkDatabases {
             run(*shards, async {
                 let pool = pool(postgres, "REPEATABLE READ, READ ONLY");
                 check_stopped(&pool, postgres.application_name()).await?;
+
                 let transaction = pool.begin().await?;
                 let record = Record::find(&transaction).await?;
                 let record =
                     record.ok_or("no cluster uses it; correct the URL and `cluster.name`")?;
+
                 let store_id = store_id.get_or_insert_with(|| record.store_id.clone());
                 Placement::new(store_id, *shards, shard_count).verify(Some(&record))?;
                 Ok(BulkDatabase::new(*shards, transaction))
             })
         };
+
         list.iter().map(open).collect::<Result<_, _>>().map(Self)
     }
 
@@ -143,6 +145,7 @@ impl BulkDatabases {
             ("greenroom_journal", "the journals of single nodes"),
             ("greenroom_logs", "the decisions of transactions"),
         ];
+
         for database in &self.0 {
             for (table, what) in tables {
                 if run(database.shards, has_rows(&database.transaction, table))? {
@@ -160,13 +163,16 @@ impl BulkDatabases {
             transaction.finish("ROLLBACK").await?;
             Ok::<i64, Failure>(row.try_get(0)?)
         };
+
         for (database, (postgres, shards)) in self.0.into_iter().zip(list) {
             run(*shards, async {
                 let before = count(database.transaction).await?;
-                match count(pool(postgres, "READ COMMITTED").begin().await?).await? == before {
-                    true => Ok(()),
-                    false => Err("it has changed during the export; stop all nodes first".into()),
+                let pool = pool(postgres, "READ COMMITTED");
+                let after = count(pool.begin().await?).await?;
+                if after != before {
+                    return Err("it has changed during the export; stop all nodes first".into());
                 }
+                Ok(())
             })?;
         }
         Ok(())
@@ -184,6 +190,7 @@ impl BulkDatabases {
             let create = catalog.create(store_id, *shards, shard_count, IMPORTING);
             run(*shards, async { Ok(create.await?) })?;
         }
+
         let open = |(postgres, shards): &(Postgres, ShardRange)| {
             run(*shards, async {
                 let transaction = pool(postgres, "READ COMMITTED").begin().await?;
@@ -196,12 +203,14 @@ impl BulkDatabases {
                         Failure::from(error)
                     )
                 })?;
+
                 let record = Record::read(&transaction).await?;
                 // An attempt can have ended between the commits of two databases.
                 let is_own = record.state == IMPORTING || record.store_id == store_id;
                 if !is_own || has_rows(&transaction, "greenroom_writers").await? {
                     return Err("it is not empty; use another database or `cluster.name`".into());
                 }
+
                 let ShardRange { start, end } = shards;
                 let reset = format!(
                     "TRUNCATE greenroom_records, greenroom_shards, greenroom_entity_types;
@@ -214,6 +223,7 @@ impl BulkDatabases {
                 Ok(BulkDatabase::new(*shards, transaction))
             })
         };
+
         list.iter().map(open).collect::<Result<_, _>>().map(Self)
     }
 
@@ -243,7 +253,10 @@ impl BulkDatabases {
     }
 
     fn of_shard(&mut self, shard: u32) -> Result<&mut BulkDatabase, Failure> {
-        let database = self.0.iter_mut().find(|it| shard < it.shards.end);
+        let database = self
+            .0
+            .iter_mut()
+            .find(|database| shard < database.shards.end);
         database.ok_or_else(|| format!("no database has shard {shard}").into())
     }
 }
@@ -272,16 +285,18 @@ impl BulkDatabase {
                 WHERE entity_type = $1 AND appended <> ''";
             let name = entity_type.as_bytes();
             self.appended.clear();
-            for row in self
+
+            let rows = self
                 .transaction
                 .query_typed(query, &[(&name, Type::BYTEA)])
-                .await?
-            {
-                self.appended
-                    .insert(row.try_get::<_, i32>(0)?.cast_unsigned(), row.try_get(1)?);
+                .await?;
+            for row in rows {
+                let shard = row.try_get::<_, i32>(0)?.cast_unsigned();
+                self.appended.insert(shard, row.try_get(1)?);
             }
             self.tails_of = Some(entity_type.to_owned());
         }
+
         Ok(self.appended.get(&shard).cloned())
     }
 
@@ -297,12 +312,14 @@ impl BulkDatabase {
                 copy
             }
         };
+
         copy.send(Bytes::copy_from_slice(&self.rows)).await?;
         self.rows.clear();
         Ok(copy)
     }
 
     async fn finish_copy(&mut self) -> Result<(), Failure> {
+        // The trailer of a binary `COPY`.
         self.rows.put_i16(-1);
         self.send_rows().await?.as_mut().finish().await?;
         Ok(())
@@ -328,10 +345,12 @@ impl BulkRead for BulkDatabases {
     ) -> Result<(), Failure> {
         let database = self.of_shard(shard)?;
         run(database.shards, async {
-            let mut appended = match has_tail(keys) {
-                true => database.appended(entity_type, shard).await?,
-                false => None,
+            let mut appended = if has_tail(keys) {
+                database.appended(entity_type, shard).await?
+            } else {
+                None
             };
+
             let parameters: [(&(dyn ToSql + Sync), _); _] = [
                 (&entity_type.as_bytes(), Type::BYTEA),
                 (&i64::from(shard), Type::INT8),
@@ -342,15 +361,24 @@ impl BulkRead for BulkDatabases {
                 .transaction
                 .query_typed_raw(SELECT_RECORDS, parameters);
             let mut rows = pin!(rows.await?);
+
             while let Some(row) = rows.try_next().await? {
-                let (key, value): (&[u8], &[u8]) = (row.try_get(0)?, row.try_get(1)?);
+                let key: &[u8] = row.try_get(0)?;
+                let value: &[u8] = row.try_get(1)?;
                 match appended.take() {
                     Some(end) if key == TAIL => visit(key, &[value, &end].concat())?,
-                    Some(tail) => visit(TAIL, &tail).and_then(|()| visit(key, value))?,
+                    Some(tail) => {
+                        visit(TAIL, &tail)?;
+                        visit(key, value)?;
+                    }
                     None => visit(key, value)?,
                 }
             }
-            appended.map_or(Ok(()), |tail| visit(TAIL, &tail))
+
+            if let Some(tail) = appended {
+                visit(TAIL, &tail)?;
+            }
+            Ok(())
         })
     }
 }
@@ -370,11 +398,13 @@ impl BulkWrite for BulkDatabases {
             key,
             value,
         ];
+
         database.rows.put_u16(fields.len() as u16);
         for field in fields {
             database.rows.put_u32(field.len() as u32);
             database.rows.put_slice(field);
         }
+
         if database.rows.len() >= COPY_SIZE {
             database.copy = Some(run(database.shards, database.send_rows())?);
         }
@@ -389,16 +419,18 @@ impl BulkWrite for BulkDatabases {
     ) -> Result<(), Failure> {
         let insert = "WITH it AS (INSERT INTO greenroom_entity_types VALUES ($1, $2))
             INSERT INTO greenroom_shards SELECT $1, unnest($3), 0, 0, 1";
+
         for database in &mut self.0 {
             let own = written
                 .iter()
-                .filter(|it| database.shards.shards().contains(it));
-            let own: Vec<_> = own.map(|it| i64::from(*it)).collect();
+                .filter(|shard| database.shards.shards().contains(shard));
+            let own: Vec<_> = own.map(|shard| i64::from(*shard)).collect();
             let parameters: [(&(dyn ToSql + Sync), _); _] = [
                 (&entity_type.as_bytes(), Type::BYTEA),
                 (&i64::from(shard_count), Type::INT8),
                 (&own, Type::INT8_ARRAY),
             ];
+
             run(database.shards, async {
                 database.finish_copy().await?;
                 Ok(database

@@ -89,20 +89,25 @@ impl Database {
     pub(super) fn new(system: &System, postgres: &Postgres) -> Self {
         let mut pool = PostgresPool::new(postgres, CONNECTIONS, LOCK_TIMEOUT);
         pool.on_begin(TRANSACTION_SETTINGS);
+
         let call = |function: &str, parameters: usize| {
-            let schema = postgres.schema.as_ref().map(|it| format!("{it}."));
-            let parameters: Vec<_> = (1..=parameters).map(|it| format!("${it}")).collect();
+            let schema = postgres.schema.as_ref().map(|schema| format!("{schema}."));
+            let parameters: Vec<_> = (1..=parameters)
+                .map(|number| format!("${number}"))
+                .collect();
             format!(
                 "{}{function}({})",
                 schema.unwrap_or_default(),
                 parameters.join(",")
             )
         };
+
         #[allow(
             clippy::disallowed_methods,
             reason = "two processes with the same seed must not share an ID"
         )]
         let id = RandomState::new().hash_one(system.random()).cast_signed();
+
         Self {
             pool,
             schema: postgres.schema.clone(),
@@ -141,6 +146,7 @@ impl Database {
             .pool
             .unfenced_shards(&transaction, Moves::Blocked)
             .await?;
+
         let allowed = claims.iter().filter(|(shard, _)| unfenced.contains(shard));
         let allowed: Vec<_> = allowed.copied().collect();
         let purpose = Purpose::Claim {
@@ -149,6 +155,7 @@ impl Database {
             claims: &allowed,
         };
         let stored_count = self.merge(&turn, transaction, purpose).await?;
+
         let writer = self.writer.lock();
         let result = |&(shard, owner)| match stored_count {
             Some(count) if count != shard_count => Err(Rejection::ShardCount(count)),
@@ -174,16 +181,20 @@ impl Database {
         transaction: PostgresTransaction,
         purpose: Purpose<'_>,
     ) -> Result<Option<u32>, PostgresError> {
-        let (mut name, mut count) = (None, None);
-        let (mut types, mut shards) = (Vec::new(), Vec::new());
-        let (mut epochs, mut tokens) = (Vec::new(), Vec::new());
+        let mut name = None;
+        let mut count = None;
+        let mut types = Vec::new();
+        let mut shards = Vec::new();
+        let mut epochs = Vec::new();
+        let mut tokens = Vec::new();
         match purpose {
             Purpose::Claim {
                 entity_type,
                 shard_count,
                 claims,
             } => {
-                (name, count) = (Some(entity_type.as_bytes()), Some(i64::from(shard_count)));
+                name = Some(entity_type.as_bytes());
+                count = Some(i64::from(shard_count));
                 for (shard, owner) in claims {
                     types.push(entity_type.as_bytes());
                     shards.push(shard.cast_signed());
@@ -192,11 +203,12 @@ impl Database {
                 }
             }
             Purpose::Refresh(writes) => {
-                types.extend(writes.iter().map(|it| it.entity_type.as_bytes()));
-                shards.extend(writes.iter().map(|it| it.shard.cast_signed()));
+                types.extend(writes.iter().map(|write| write.entity_type.as_bytes()));
+                shards.extend(writes.iter().map(|write| write.shard.cast_signed()));
             }
             Purpose::Cleanup => {}
         }
+
         let (number, expected) = self.next_row(&[]);
         let claim: [Parameter<'_>; _] = [
             (&self.id, Type::INT8),
@@ -215,26 +227,27 @@ impl Database {
             (&shards, Type::INT4_ARRAY),
             (&matches!(purpose, Purpose::Refresh(_)), Type::BOOL),
         ];
+
         // Pipelined, so that other writers do not wait for a round trip of this process.
         let results = try_join3(
             transaction.query_typed_one(CLAIM, &claim),
             transaction.query_typed(SELECT_HEADS, &select),
             transaction.batch_execute("COMMIT"),
         );
-        let (row, heads, ()) = results.await.map_err(|it| explain(it.into(), &expected))?;
+        let results = results.await;
+        let (row, heads, ()) = results.map_err(|error| explain(error.into(), &expected))?;
         transaction.release()?;
+
         let mut writer = self.writer.lock();
-        writer.on_merged(
-            number,
-            row.try_get("write_count")?,
-            row.try_get("was_fenced")?,
-        );
+        let write_count = row.try_get("write_count")?;
+        let was_fenced = row.try_get("was_fenced")?;
+        writer.on_merged(number, write_count, was_fenced);
         for head in &heads {
             self.set_head(&mut writer, head)?;
         }
-        Ok(row
-            .try_get::<_, Option<i64>>("stored_count")?
-            .map(|it| it as u32))
+
+        let stored_count: Option<i64> = row.try_get("stored_count")?;
+        Ok(stored_count.map(|count| count as u32))
     }
 
     fn set_head(&self, writer: &mut Writer, row: &Row) -> Result<(), PostgresError> {
@@ -248,6 +261,7 @@ impl Database {
             is_own: row.try_get::<_, Option<i64>>("writer")? == Some(self.id),
             is_in_doubt: false,
         };
+
         let entity_type = String::from_utf8_lossy(row.try_get("entity_type")?);
         writer.set_head(entity_type.into_owned(), number("shard")? as u32, head);
         Ok(())
@@ -263,9 +277,10 @@ impl Database {
     /// Returns why a merge must precede `writes`, if one must.
     fn needed_merge<'a>(&self, writes: &'a [Arc<ShardWrite>]) -> Option<Purpose<'a>> {
         let writer = self.writer.lock();
-        match writes.iter().any(|it| writer.check(it).is_some()) {
-            true => Some(Purpose::Refresh(writes)),
-            false => writer.is_merge_due().then_some(Purpose::Cleanup),
+        if writes.iter().any(|write| writer.check(write).is_some()) {
+            Some(Purpose::Refresh(writes))
+        } else {
+            writer.is_merge_due().then_some(Purpose::Cleanup)
         }
     }
 
@@ -280,20 +295,30 @@ impl Database {
                 drop(_turn);
                 let turn = self.exclusive_turn().await?;
                 while let Some(purpose) = self.needed_merge(writes) {
-                    Box::pin(self.merge(&turn, self.begin().await?, purpose)).await?;
+                    let transaction = self.begin().await?;
+                    Box::pin(self.merge(&turn, transaction, purpose)).await?;
                     if matches!(purpose, Purpose::Refresh(_)) {
                         break;
                     }
                 }
                 _turn = turn.downgrade();
             }
-            let (mut results, mut next) = (Vec::new(), Vec::new());
+
+            let mut results = Vec::new();
+            let mut next = Vec::new();
             for write in writes {
                 let result = self.writer.lock().check(write);
-                next.extend(result.is_none().then_some(&**write));
+                if result.is_none() {
+                    next.push(&**write);
+                }
                 results.push(result.unwrap_or(Ok(())));
             }
-            if next.is_empty() || self.send(&next).await? {
+            if next.is_empty() {
+                return Ok(results);
+            }
+
+            let is_applied = self.send(&next).await?;
+            if is_applied {
                 return Ok(results);
             }
         }
@@ -302,13 +327,25 @@ impl Database {
     /// Applies `writes`, and returns `false` if that has had no effect.
     async fn send(&self, writes: &[&ShardWrite]) -> Result<bool, PostgresError> {
         let (number, expected) = self.next_row(writes);
-        let types: Vec<_> = writes.iter().map(|it| it.entity_type.as_bytes()).collect();
-        let shards: Vec<_> = writes.iter().map(|it| it.shard.cast_signed()).collect();
-        let sequences: Vec<_> = writes.iter().map(|it| it.sequence.cast_signed()).collect();
-        let replaces_tails: Vec<_> = writes.iter().map(|it| it.replaces_tail()).collect();
-        let appends: Vec<_> = writes.iter().map(|it| &it.appended[..]).collect();
-        let (mut ranges, mut puts, mut inserts) =
-            (Pairs::default(), Pairs::default(), Pairs::default());
+
+        let types: Vec<_> = writes
+            .iter()
+            .map(|write| write.entity_type.as_bytes())
+            .collect();
+        let shards: Vec<_> = writes
+            .iter()
+            .map(|write| write.shard.cast_signed())
+            .collect();
+        let sequences: Vec<_> = writes
+            .iter()
+            .map(|write| write.sequence.cast_signed())
+            .collect();
+        let replaces_tails: Vec<_> = writes.iter().map(|write| write.replaces_tail()).collect();
+        let appends: Vec<_> = writes.iter().map(|write| &write.appended[..]).collect();
+
+        let mut ranges = Pairs::default();
+        let mut puts = Pairs::default();
+        let mut inserts = Pairs::default();
         for write in writes {
             for keys in &write.deleted_ranges {
                 ranges.push(write, &keys.start, keys.end.clone());
@@ -323,6 +360,7 @@ impl Database {
                 inserts.push(write, key, &value[..]);
             }
         }
+
         let mut parameters: Vec<Parameter<'_>> = vec![
             (&self.schema, Type::TEXT),
             (&self.id, Type::INT8),
@@ -336,11 +374,17 @@ impl Database {
         ];
         let changes = [ranges.parameters(), puts.parameters(), inserts.parameters()];
         parameters.extend(changes.into_iter().flatten());
-        let (pool, sql) = (&self.pool, &self.write_sql);
-        let row = match self.needs_settings.load(Ordering::Relaxed) {
-            true => pool.commit_one(sql, &parameters, RECONNECT_TIMEOUT).await?,
-            false => pool.call(sql, &parameters, RECONNECT_TIMEOUT).await?,
+
+        let sql = &self.write_sql;
+        let row = if self.needs_settings.load(Ordering::Relaxed) {
+            self.pool
+                .commit_one(sql, &parameters, RECONNECT_TIMEOUT)
+                .await?
+        } else {
+            self.pool.call(sql, &parameters, RECONNECT_TIMEOUT).await?
         };
+
+        // The function returns null if the settings of the connection are unsafe.
         let is_applied: Option<bool> = row.try_get(0)?;
         match is_applied {
             Some(true) => self.writer.lock().acknowledge(number, &expected, writes),
@@ -356,34 +400,21 @@ impl Database {
         scans: &[Scan],
     ) -> Result<Vec<Page>, PostgresError> {
         // What is loaded later could come from a transaction that the snapshot does not have.
-        let (expected, acknowledged): (_, Vec<_>) = {
+        let (expected, acknowledged) = {
             let writer = self.writer.lock();
-            let sequence = |it: &Scan| {
-                writer
-                    .head(entity_type, it.shard)
-                    .map_or(0, |it| it.sequence)
+            let sequence = |scan: &Scan| {
+                let head = writer.head(entity_type, scan.shard);
+                head.map_or(0, |head| head.sequence)
             };
-            (
-                writer.expected.clone(),
-                scans.iter().map(sequence).collect(),
-            )
+            let acknowledged: Vec<_> = scans.iter().map(sequence).collect();
+            (writer.expected.clone(), acknowledged)
         };
+
         let row = self.query(entity_type, scans, &expected).await?;
         if let Some(placement) = &self.placement {
-            let (Some(store), &[first, end]) = (
-                row.try_get("found_store")?,
-                &array::<i64>(&row, "unfenced")?[..],
-            ) else {
-                return Err(placement::empty());
-            };
-            placement.compare_store(store)?;
-            if scans
-                .iter()
-                .any(|it| !(first..end).contains(&it.shard.into()))
-            {
-                return Err(PostgresError::Moved(end as u32));
-            }
+            check_placement(placement, &row, scans)?;
         }
+
         let mut pages = decode_pages(&row, scans)?;
         let is_complete = check_count(row.try_get("write_count")?, &expected);
         if is_complete.is_ok() {
@@ -391,10 +422,14 @@ impl Database {
                 page.sequence = page.sequence.max(sequence);
             }
         }
-        match row.try_get("is_standby")? {
+
+        let is_standby: bool = row.try_get("is_standby")?;
+        if !is_standby {
+            is_complete?;
+        } else if let Err(error) = check_standby(scans, &pages) {
             // The next attempt can reach the primary only on a new connection.
-            true => check_standby(scans, &pages).inspect_err(|_| self.pool.close_idle())?,
-            false => is_complete?,
+            self.pool.close_idle();
+            return Err(error);
         }
         Ok(pages)
     }
@@ -405,16 +440,17 @@ impl Database {
         scans: &[Scan],
         expected: &Expected,
     ) -> Result<Row, PostgresError> {
-        let tails = scans.iter().filter(|it| has_tail(&it.keys));
-        let tail_shards: Vec<_> = tails.map(|it| it.shard.cast_signed()).collect();
-        let shards: Vec<_> = scans.iter().map(|it| it.shard.cast_signed()).collect();
-        let starts: Vec<_> = scans.iter().map(|it| &it.keys.start[..]).collect();
-        let ends: Vec<_> = scans.iter().map(|it| &it.keys.end[..]).collect();
+        let tails = scans.iter().filter(|scan| has_tail(&scan.keys));
+        let tail_shards: Vec<_> = tails.map(|scan| scan.shard.cast_signed()).collect();
+        let shards: Vec<_> = scans.iter().map(|scan| scan.shard.cast_signed()).collect();
+        let starts: Vec<_> = scans.iter().map(|scan| &scan.keys.start[..]).collect();
+        let ends: Vec<_> = scans.iter().map(|scan| &scan.keys.end[..]).collect();
         let limits: Vec<_> = scans
             .iter()
-            .map(|it| it.limit.min(MAX_PAGE_LEN) as i64)
+            .map(|scan| scan.limit.min(MAX_PAGE_LEN) as i64)
             .collect();
-        let skips: Vec<_> = scans.iter().map(|it| it.skip.as_deref()).collect();
+        let skips: Vec<_> = scans.iter().map(|scan| scan.skip.as_deref()).collect();
+
         let parameters: [Parameter<'_>; _] = [
             (&self.schema, Type::TEXT),
             (&self.id, Type::INT8),
@@ -430,13 +466,16 @@ impl Database {
             (&limits, Type::INT8_ARRAY),
             (&skips, Type::BYTEA_ARRAY),
         ];
+
         // A connection that the server has closed shows only when it is used.
         let call = || {
             self.pool
                 .call(&self.read_sql, &parameters, RECONNECT_TIMEOUT)
         };
         let row = match call().await {
-            Err(error) if error.client_error().is_some_and(|it| it.is_closed()) => call().await,
+            Err(error) if error.client_error().is_some_and(|cause| cause.is_closed()) => {
+                call().await
+            }
             row => row,
         };
         row.map_err(|error| explain(error, expected))
@@ -475,6 +514,22 @@ impl<'a, T: ToSql + Sync> Pairs<'a, T> {
     }
 }
 
+/// Fails if the `row` of a read is from another store, or a shard of `scans` has been fenced.
+fn check_placement(placement: &Placement, row: &Row, scans: &[Scan]) -> Result<(), PostgresError> {
+    let store: Option<&str> = row.try_get("found_store")?;
+    let unfenced = array::<i64>(row, "unfenced")?;
+    let (Some(store), &[first, end]) = (store, &unfenced[..]) else {
+        return Err(placement::empty());
+    };
+    placement.compare_store(store)?;
+
+    let has_moved = |scan: &Scan| !(first..end).contains(&i64::from(scan.shard));
+    if scans.iter().any(has_moved) {
+        return Err(PostgresError::Moved(end as u32));
+    }
+    Ok(())
+}
+
 /// Fails if acknowledged transactions are missing.
 fn check_count(stored: i64, expected: &Expected) -> Result<(), PostgresError> {
     match expected.count - stored {
@@ -493,10 +548,13 @@ fn explain(error: PostgresError, expected: &Expected) -> PostgresError {
     if cause.code() == Some(&SqlState::UNDEFINED_FUNCTION) {
         return PostgresError::Mismatch(format!("{UNKNOWN_FORMAT} ({error})"));
     }
-    let loss = cause.as_db_error().filter(|it| it.code().code() == "GR001");
-    let stored = loss.and_then(|it| it.detail()?.parse().ok());
+
+    let loss = cause
+        .as_db_error()
+        .filter(|cause| cause.code().code() == "GR001");
+    let stored = loss.and_then(|loss| loss.detail()?.parse().ok());
     stored
-        .and_then(|it| check_count(it, expected).err())
+        .and_then(|stored| check_count(stored, expected).err())
         .unwrap_or(error)
 }
 
@@ -512,6 +570,7 @@ fn decode_pages(row: &Row, scans: &[Scan]) -> Result<Vec<Page>, PostgresError> {
     let has_more = array::<bool>(row, "page_has_more")?;
     let keys = array(row, "found_keys")?.into_iter();
     let mut records = keys.zip(array(row, "found_values")?);
+
     let page = |(index, scan): (usize, _)| {
         let mut page = Page {
             sequence: sequences[index].cast_unsigned(),

@@ -88,16 +88,21 @@ impl PostgresEntityStore {
     /// uses up to four connections to each, and opens them on first use.
     #[must_use]
     pub fn partitioned(system: &System, databases: &Databases) -> Self {
-        let list = databases.list().iter();
+        let partitions = databases
+            .list()
+            .iter()
+            .map(|database| Database::new(system, &database.postgres))
+            .collect();
         Self {
-            partitions: list.map(|it| Database::new(system, &it.postgres)).collect(),
+            partitions,
             databases: Some(databases.clone()),
         }
     }
 
     /// Returns the database of a call, given its first shard. That rejects the shards of others.
     fn database(&self, shard: Option<u32>) -> &Database {
-        &self.partitions[shard.map_or(0, |it| self.partition_of(it))]
+        let partition = shard.map_or(0, |shard| self.partition_of(shard));
+        &self.partitions[partition]
     }
 }
 
@@ -112,7 +117,9 @@ impl EntityStore for PostgresEntityStore {
     }
 
     fn partition_of(&self, shard: u32) -> usize {
-        self.databases.as_ref().map_or(0, |it| it.position(shard))
+        self.databases
+            .as_ref()
+            .map_or(0, |databases| databases.position(shard))
     }
 
     fn claim<'a>(
@@ -129,12 +136,12 @@ impl EntityStore for PostgresEntityStore {
         &'a self,
         writes: &'a [Arc<ShardWrite>],
     ) -> StoreFuture<'a, Result<(), Rejection>> {
-        let database = self.database(writes.first().map(|it| it.shard));
+        let database = self.database(writes.first().map(|write| write.shard));
         store_future(database.write(writes))
     }
 
     fn read<'a>(&'a self, entity_type: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page> {
-        let database = self.database(scans.first().map(|it| it.shard));
+        let database = self.database(scans.first().map(|scan| scan.shard));
         store_future(database.read(entity_type, scans))
     }
 }
@@ -153,7 +160,8 @@ fn store_future<'a, T: 'a>(
 async fn with_timeout<T>(
     call: impl Future<Output = Result<T, PostgresError>>,
 ) -> Result<T, PostgresError> {
-    let result = tokio::time::timeout(CALL_TIMEOUT, call).await;
-    result
-        .map_err(|_| PostgresError::Unavailable(format!("no response within {CALL_TIMEOUT:?}")))?
+    let late = |_| PostgresError::Unavailable(format!("no response within {CALL_TIMEOUT:?}"));
+    tokio::time::timeout(CALL_TIMEOUT, call)
+        .await
+        .map_err(late)?
 }

@@ -1,4 +1,4 @@
--- The views for people. They decode the formats of `records.rs`, `task_records.rs` and
+-- The views for people. They decode the formats of `records/`, `task_records.rs` and
 -- `saga/hosted/stored.rs`.
 -- Each `OFFSET 0` keeps a query's conditions from being evaluated on other kinds of records.
 

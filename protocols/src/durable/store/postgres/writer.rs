@@ -73,7 +73,7 @@ impl Writer {
     ) -> Result<&Head, Rejection> {
         match self.head(entity_type, shard) {
             Some(head) if head.is_own && head.owner == owner => Ok(head),
-            head => Err(Rejection::Fenced(head.map_or(0, |it| it.owner.epoch))),
+            head => Err(Rejection::Fenced(head.map_or(0, |head| head.owner.epoch))),
         }
     }
 
@@ -103,10 +103,11 @@ impl Writer {
     /// Notes that the row `number` with `writes` is durable, and has found what was `expected`.
     pub(super) fn acknowledge(&mut self, number: i64, expected: &Expected, writes: &[&ShardWrite]) {
         let predecessors = &mut self.expected.predecessors;
-        predecessors.retain(|it| !expected.predecessors.contains(it));
+        predecessors.retain(|row| !expected.predecessors.contains(row));
         predecessors.push(number);
         predecessors.sort_unstable();
         self.expected.count += 1;
+
         self.unmerged_size += ROW_SIZE;
         for write in writes {
             self.unmerged_size += SHARD_SIZE + write.appended.len();
@@ -126,10 +127,13 @@ impl Writer {
             count,
         };
         self.unmerged_size = 0;
+
         if was_fenced {
             // The sequence numbers stay, because reads report them.
             let heads = self.heads.values_mut().flat_map(BTreeMap::values_mut);
-            heads.for_each(|head| head.is_own = false);
+            for head in heads {
+                head.is_own = false;
+            }
         }
     }
 }

@@ -1,0 +1,56 @@
+//! The records of an entity's history and of its requests.
+
+use greenroom::codec::CodecError;
+use serde::{Deserialize, Serialize};
+
+/// How much of an entity's history is gone. It outlives the entity, so that numbers never repeat.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Marks {
+    /// The revision at which the entity was last deleted.
+    pub(crate) deleted: u64,
+    /// The last event for which there has been a [`Trim`](super::Trim).
+    pub(crate) trimmed: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct StoredSnapshot<'a> {
+    /// The number of events or changes that the state includes.
+    pub(crate) revision: u64,
+    /// The number of records that hold the state instead of `state`.
+    pub(crate) parts: u32,
+    #[serde(with = "serde_bytes")]
+    pub(crate) state: &'a [u8],
+}
+
+/// An encoded event, and then its time in eight bytes. In this order, the event is not copied.
+pub(crate) struct StoredEvent<'a> {
+    pub(crate) event: &'a [u8],
+    /// In milliseconds since the Unix epoch.
+    pub(crate) time: u64,
+}
+
+impl<'a> StoredEvent<'a> {
+    pub(crate) fn encode(mut event: Vec<u8>, time: u64) -> Vec<u8> {
+        event.reserve_exact(size_of::<u64>());
+        event.extend_from_slice(&time.to_be_bytes());
+        event
+    }
+
+    pub(crate) fn decode(value: &'a [u8]) -> Result<Self, CodecError> {
+        let parts = value.split_last_chunk();
+        let (event, time) = parts.ok_or_else(|| CodecError::new("a stored event is corrupt"))?;
+
+        let time = u64::from_be_bytes(*time);
+        Ok(Self { event, time })
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct StoredRequest<'a> {
+    /// A hash would not do, because the next release may encode the same command differently. It
+    /// is empty if the ID was generated.
+    #[serde(with = "serde_bytes")]
+    pub(crate) command: &'a [u8],
+    #[serde(with = "serde_bytes")]
+    pub(crate) reply: &'a [u8],
+}

@@ -1,0 +1,75 @@
+//! The records of the messages and saga steps that an entity has handled.
+
+use bytes::Bytes;
+use greenroom::codec::CodecError;
+use serde::{Deserialize, Serialize};
+
+use super::codec::decode;
+use super::encode;
+use super::entity_keys::EntityKeys;
+use super::position::{MessageId, Position};
+use super::shard::ShardKey;
+
+/// What an entity has handled of one sender. Times are those of the sender's wall clock, in
+/// milliseconds since the Unix epoch.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Inbox {
+    /// The messages up to `last`, of which the latest was committed at `since`.
+    Messages { last: MessageId, since: u64 },
+    /// A step of the saga with this number, which started at `since`.
+    Step {
+        saga: u64,
+        since: u64,
+        outcome: StepOutcome,
+    },
+}
+
+impl Inbox {
+    pub(crate) const fn since(&self) -> u64 {
+        match *self {
+            Self::Messages { since, .. } | Self::Step { since, .. } => since,
+        }
+    }
+
+    /// Returns the key of the record that `sender` has for as long as it can repeat this.
+    pub(crate) fn sender_record(&self, sender: &str) -> Vec<u8> {
+        match *self {
+            Self::Messages { last, .. } => ShardKey::Queue(Position { due: 0, id: last }).encode(),
+            Self::Step { saga, .. } => EntityKeys(sender).unfinished_saga(saga),
+        }
+    }
+}
+
+/// What has become of a saga step on an entity.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum StepOutcome {
+    /// The handler's changes were committed, and this was its reply.
+    Done(Bytes),
+    /// The handler returned an `Err` with this text.
+    Refused(String),
+    /// The step was compensated, or given up before it had arrived.
+    Cancelled,
+}
+
+/// The result of a step on an entity, as its saga stores it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct StepReply {
+    /// The type and the command are needed to migrate the reply in a later release.
+    pub(crate) entity_type: String,
+    pub(crate) command: Bytes,
+    pub(crate) reply: Bytes,
+}
+
+impl StepReply {
+    /// The first byte, which no record of the codec starts with.
+    const TAG: u8 = 0;
+
+    pub(crate) fn encode(&self) -> Bytes {
+        encode(&(Self::TAG, self)).into()
+    }
+
+    /// Returns `None` if `result` is that of another kind of step.
+    pub(crate) fn decode(result: &[u8]) -> Result<Option<Self>, CodecError> {
+        result.strip_prefix(&[Self::TAG]).map(decode).transpose()
+    }
+}

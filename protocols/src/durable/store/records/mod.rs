@@ -1,0 +1,88 @@
+//! The stored format: the keys and values that the runtime keeps in each shard.
+//!
+//! | Key | Value |
+//! | --- | --- |
+//! | none: the tail | [`TailEntry`]s |
+//! | `HEAD` | [`StoredHead`] |
+//! | `HEAD`, name of a projection | [`StoredCursor`] |
+//! | `REPLIES`, number | the [`TailEntry`]s of replies that have left the tail |
+//! | `REPLIES`, 0xff, [`Position`] | [`StoredRetry`] |
+//! | `PARKED`, [`Position`] | [`StoredParked`] |
+//! | `QUEUE`, [`Position`] | [`Queued`] |
+//! | `ENTITIES`, entity, `TIMER`, name, [`Position`] | nothing |
+//! | `ENTITIES`, entity, `MARKS` | [`Marks`] |
+//! | `ENTITIES`, entity, `SNAPSHOT` | [`StoredSnapshot`] |
+//! | `ENTITIES`, entity, `SKIP` | the key of the first event after the snapshot |
+//! | `ENTITIES`, entity, `EVENT`, number from 1 | [`StoredEvent`] |
+//! | `ENTITIES`, entity, `INBOX`, sender's type, sender | [`Inbox::Messages`] |
+//! | `ENTITIES`, entity, `INBOX`, sender's type, sender, saga, step | [`Inbox::Step`] |
+//! | `ENTITIES`, entity, `REQUEST`, request ID | [`StoredRequest`] |
+//! | `ENTITIES`, entity, `PART`, revision, index | a part of a large snapshot |
+//! | `ENTITIES`, partition, `UNFINISHED`, saga | nothing; the saga has not finished |
+//! | `FEED`, offset after the last entry | the [`FeedEntry`]s of one tail |
+//! | `KEYS`, entity | nothing; the entity has a state |
+//! | `SAGAS`, ... | the records of [sagas](crate::saga) |
+//! | `TASKS` or `FAILING`, ... | the records of [tasks](super::task_records) |
+//! | `STARTS`, hash of a saga's name and ID, [`Position`] | nothing; the queue has its start |
+//!
+//! Numbers in keys are big-endian, and a text ends with the byte 0xff, which UTF-8 does not use.
+//! Values other than events are postcard. The order of the tags lets one scan open a shard, and one
+//! load an entity. `postgres/views.sql` decodes some of the records.
+
+mod codec;
+mod entity;
+mod entity_keys;
+mod feed;
+mod inbox;
+mod position;
+mod queue;
+mod shard;
+
+pub(super) use codec::{corrupt, decode_text};
+pub(crate) use codec::{decode, digest, encode_into, last_number, successor};
+pub(crate) use entity::{Marks, StoredEvent, StoredRequest, StoredSnapshot};
+pub(crate) use entity_keys::{EntityKeys, StateKey, decode_listing, listed_after};
+pub(crate) use feed::{FeedEntry, decode_feed_row, feed_from, feed_row};
+pub(crate) use inbox::{Inbox, StepOutcome, StepReply};
+pub(crate) use position::{MessageId, Position};
+pub(crate) use queue::{
+    Address, Body, Destination, Queued, StoredParked, StoredRetry, Timer, Trim, saga_starts,
+};
+pub(crate) use shard::{CallId, ShardKey, StoredCursor, StoredHead, TailEntry};
+
+pub(crate) use super::encode;
+
+/// The version of this format, and of the commands and snapshots of `EntityStoreState`. Rename the
+/// SQL function `greenroom_read_v1` with it, so that a node refuses a newer database at its start.
+pub(crate) const FORMAT: u32 = 1;
+
+// The first byte of a key.
+const HEAD: u8 = 0;
+pub(super) const REPLIES: u8 = 1;
+const PARKED: u8 = 2;
+const QUEUE: u8 = 3;
+pub(super) const ENTITIES: u8 = 4;
+pub(super) const FEED: u8 = 5;
+pub(super) const KEYS: u8 = 6;
+pub(crate) const SAGAS: u8 = 7;
+pub(super) const TASKS: u8 = 8;
+pub(super) const FAILING: u8 = 9;
+pub(super) const STARTS: u8 = 10;
+
+/// The keys below this one are those that are read when a shard is opened.
+pub(crate) const FIRST_LASTING_KEY: &[u8] = &[ENTITIES];
+
+// The byte after the entity in a key that starts with `ENTITIES`.
+const TIMER: u8 = 0;
+const MARKS: u8 = 1;
+const SNAPSHOT: u8 = 2;
+const SKIP: u8 = 3;
+pub(super) const EVENT: u8 = 4;
+const INBOX: u8 = 5;
+const REQUEST: u8 = 6;
+const PART: u8 = 7;
+const UNFINISHED: u8 = 8;
+const ENDED: u8 = 9;
+
+/// The byte that ends a text in a key.
+pub(crate) const END: u8 = 0xff;
