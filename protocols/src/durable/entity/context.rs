@@ -89,6 +89,7 @@ impl Scope {
     /// Records the deletion of the entity, with its timers and tasks.
     pub(super) fn delete(&mut self) {
         self.cancel_all_tasks();
+
         let changes = self.changes.get_mut();
         let cancellations = self.timers.keys().map(|name| (name.clone(), None));
         changes.timers = cancellations.collect();
@@ -101,13 +102,15 @@ impl Scope {
         let Some(HostLink { host, .. }) = &self.link else {
             return Some(1);
         };
+
         let version = host
             .runtime
             .router()
             .sagas(name)
-            .map(|it| it.input_version());
+            .map(|sagas| sagas.input_version());
         if version.is_none() {
             let mut changes = self.changes.lock();
+            // Only the first error of a command is kept.
             changes.lacks_sagas |= changes.error.is_none();
             changes.fail(Failure::message(sagas_not_started(name)));
         }
@@ -116,8 +119,10 @@ impl Scope {
 
     pub(super) fn start_saga(&self, name: &str, id: &str, input: Result<Vec<u8>, CodecError>) {
         const INPUT: &str = "the input of a saga";
-        let store = self.link.as_ref().map(|it| it.host.runtime.store());
-        let limit = store.map_or(usize::MAX, |it| max_value_size(it.max_write_size()));
+
+        let store = self.link.as_ref().map(|link| link.host.runtime.store());
+        let limit = store.map_or(usize::MAX, |store| max_value_size(store.max_write_size()));
+
         let body = || {
             let input = input.map_err(|error| error.in_record(INPUT))?;
             check_id(id)?;
@@ -128,6 +133,7 @@ impl Scope {
             destination: Destination::Sagas(name.into()),
             key: id.into(),
         };
+
         let mut changes = self.changes.lock();
         match body() {
             Ok(body) => changes.messages.push((to, body)),
@@ -145,11 +151,15 @@ impl Changes {
     /// Makes `cause` that of the messages, timers and tasks that have none.
     pub(crate) fn set_cause(&mut self, cause: TraceParent) {
         let messages = self.messages.iter_mut().map(|(_, body)| body);
-        for body in messages.chain(self.timers.iter_mut().flat_map(|(_, body)| body)) {
+        let timers = self.timers.iter_mut().flat_map(|(_, body)| body);
+        for body in messages.chain(timers) {
             body.cause.get_or_insert_with(|| Box::new(cause));
         }
-        for task in self.task_changes.iter_mut().flat_map(|it| &mut it.started) {
-            task.cause = Some(cause);
+
+        if let Some(tasks) = &mut self.task_changes {
+            for task in &mut tasks.started {
+                task.cause = Some(cause);
+            }
         }
     }
 
@@ -254,7 +264,7 @@ impl<E: DurableEntity> EntityContext<E> {
     /// Returns the ID that rises with each restore of the cluster.
     pub(crate) fn cluster_id(&self) -> u8 {
         let link = self.scope.link.as_ref();
-        link.map_or(0, |it| cluster_id_of(it.ownership.owner.epoch))
+        link.map_or(0, |link| cluster_id_of(link.ownership.owner.epoch))
     }
 
     /// Sets the timer `name`, which has 1 to 128 bytes, and replaces an earlier one. Call the
@@ -270,12 +280,14 @@ impl<E: DurableEntity> EntityContext<E> {
                     name.len()
                 )));
             }
+
             Ok(OutgoingTarget::Timer(Box::new(Timer {
                 name,
                 scheduled: unix_millis(schedule.first_tick(self.now())?),
                 repeat: schedule.repeat,
             })))
         };
+
         Outgoing::new(&self.scope.changes, target())
     }
 
@@ -292,14 +304,9 @@ impl<E: DurableEntity> EntityContext<E> {
     /// Returns whether the timer `name` is set.
     pub fn has_timer(&self, name: impl fmt::Display) -> bool {
         let name = name.to_string();
-        match self
-            .scope
-            .changes
-            .lock()
-            .timers
-            .iter()
-            .find(|(other, _)| *other == name)
-        {
+        let changes = self.scope.changes.lock();
+
+        match changes.timers.iter().find(|(other, _)| *other == name) {
             Some((_, body)) => body.is_some(),
             None => self.scope.timers.contains_key(name.as_str()),
         }
@@ -324,6 +331,7 @@ impl<E: DurableEntity> EntityContext<E> {
         let Some(link) = &self.scope.link else {
             return Ok(());
         };
+
         let shard = OwnedShard::new(&link.host.engine, link.ownership);
         Ok(shard.flush(link.last_write).await?)
     }
@@ -359,7 +367,7 @@ impl<'a, E: DurableEntity> Outgoing<'a, E> {
             destination: Destination::Entities(name.into()),
             key: Arc::from(key),
         };
-        let key = key_text(key).map_err(|it| it.in_record("the key of a recipient"));
+        let key = key_text(key).map_err(|error| error.in_record("the key of a recipient"));
         let target = key.map(|key| OutgoingTarget::Entity(address(key)));
         Self::new(changes, target.map_err(Failure::from))
     }

@@ -303,7 +303,7 @@ impl Output {
         reply: &R,
         rejection: Option<String>,
     ) -> Result<Self, Failure> {
-        let reply = codec::encode(version, reply).map_err(|it| it.in_record("the reply"))?;
+        let reply = codec::encode(version, reply).map_err(|error| error.in_record("the reply"))?;
         let rejection = rejection.map(shorten);
         Ok(Self { reply, rejection })
     }

@@ -9,6 +9,8 @@
 use std::mem::take;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use crate::durable::runtime::waiting_polls::WaitingPolls;
 use crate::durable::wire::{Refusal, Response, Updates};
 
@@ -37,11 +39,12 @@ impl Followers {
     }
 
     pub(crate) fn add(&mut self, polls: &WaitingPolls, session: u64, reply: Response<Updates>) {
-        let stale = self
-            .polls
-            .extract_if(.., |it| it.session == session || !it.reply.is_awaited());
+        let is_stale = |poll: &mut WaitingPoll| poll.session == session || !poll.reply.is_awaited();
         // A delayed poll can replace a later one, whose node must then ask again.
-        stale.for_each(|it| it.reply.send(Ok(Updates::Events(Vec::new()))));
+        for poll in self.polls.extract_if(.., is_stale) {
+            poll.reply.send(Ok(Updates::Events(Vec::new())));
+        }
+
         match polls.admit(session) {
             Ok(count) => self.polls.push(WaitingPoll {
                 session,
@@ -53,7 +56,7 @@ impl Followers {
     }
 
     pub(crate) fn take(&mut self) -> impl Iterator<Item = Response<Updates>> + use<> {
-        take(&mut self.polls).into_iter().map(|it| it.reply)
+        take(&mut self.polls).into_iter().map(|poll| poll.reply)
     }
 }
 
@@ -65,26 +68,39 @@ pub(crate) fn fit_message(mut updates: Updates, name: &str, key: &str) -> Result
              {MAX_UPDATES_SIZE}; {remedy}"
         )))
     };
+
     match &mut updates {
         Updates::State(_, state) if state.len() > MAX_UPDATES_SIZE => {
             let remedy = "split the entity, or read its history instead";
             return too_large("the state", state.len(), remedy);
         }
         Updates::Events(events) => {
-            if let Some(event) = events.first().filter(|it| it.len() > MAX_UPDATES_SIZE) {
+            if let Some(event) = events.first()
+                && event.len() > MAX_UPDATES_SIZE
+            {
                 let remedy = "store large values elsewhere, and subscribe again";
                 return too_large("the next event", event.len(), remedy);
             }
-            let mut size = 0;
-            let fitting = events.iter().take_while(|event| {
-                size += event.len() + EVENT_OVERHEAD;
-                size <= MAX_UPDATES_SIZE + EVENT_OVERHEAD
-            });
-            events.truncate(fitting.count());
+
+            let fitting = count_fitting(events);
+            events.truncate(fitting);
         }
         Updates::State(..) | Updates::Missed => {}
     }
+
     Ok(updates)
+}
+
+/// Returns how many of the first `events` fit into one message.
+fn count_fitting(events: &[Bytes]) -> usize {
+    let mut size = 0;
+    for (index, event) in events.iter().enumerate() {
+        size += event.len() + EVENT_OVERHEAD;
+        if size > MAX_UPDATES_SIZE + EVENT_OVERHEAD {
+            return index;
+        }
+    }
+    events.len()
 }
 
 #[cfg(test)]
@@ -100,9 +116,11 @@ mod tests {
                 other => panic!("expected events, got {other:?}"),
             }
         };
+
         assert_eq!(fit(&[]), Ok(0));
         assert_eq!(fit(&[1_000_000, 2_000_000, 1_000_000, 1]), Ok(2));
         assert_eq!(fit(&[MAX_UPDATES_SIZE, 1]), Ok(1));
+
         let refusal = fit(&[MAX_UPDATES_SIZE + 1]).unwrap_err();
         assert!(refusal.text().contains("logs/a takes 4000001 bytes"));
     }

@@ -9,17 +9,36 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::activation::Origin;
 use super::definition::Output;
+use super::handler::Origin;
 use super::host::EntityHost;
 use crate::durable::engine::Counter;
 use crate::durable::store::records::StepOutcome;
 use crate::durable::wire::{Command, Refusal, TARGET};
 
-impl<'a> Origin<'a> {
-    pub(crate) fn of_call(command: &'a Command) -> Self {
-        Self::Call {
-            request_id: command.request_id(),
+/// How a command has reached its entity.
+#[derive(Clone, Copy)]
+enum CommandKind<'a> {
+    Call { request_id: Option<&'a str> },
+    Outcome,
+    Message,
+    Timer,
+}
+
+impl<'a> CommandKind<'a> {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Call { .. } => "call",
+            Self::Outcome => "outcome",
+            Self::Message => "message",
+            Self::Timer => "timer",
+        }
+    }
+
+    const fn request_id(self) -> Option<&'a str> {
+        match self {
+            Self::Call { request_id } => request_id,
+            Self::Outcome | Self::Message | Self::Timer => None,
         }
     }
 }
@@ -41,13 +60,14 @@ impl EntityHost {
             (Err(Refusal::Failed(_)), _) => "fails",
             (Err(_), _) => "is not committed",
         };
-        let (kind, request_id) = match origin {
-            Origin::Call { request_id } => ("call", request_id),
-            Origin::Message { body, .. } if body.outcome.is_some() => ("outcome", None),
-            Origin::Message { .. } => ("message", None),
-            Origin::Timer { .. } => ("timer", None),
+        let kind = match origin {
+            Origin::Call { request_id } => CommandKind::Call { request_id },
+            Origin::Message { body, .. } if body.outcome.is_some() => CommandKind::Outcome,
+            Origin::Message { .. } => CommandKind::Message,
+            Origin::Timer { .. } => CommandKind::Timer,
         };
-        self.log_command(key, command, (kind, request_id), outcome);
+
+        self.log_command(key, command, kind, outcome);
     }
 
     /// Logs a call if the search for its `stored` reply has kept its handler from running.
@@ -63,8 +83,10 @@ impl EntityHost {
             Err(Refusal::Conflict) => "conflicts with another command",
             Err(_) => "is refused",
         };
+
         let request_id = command.request_id();
-        self.log_command(key, &command.payload, ("call", request_id), outcome);
+        let kind = CommandKind::Call { request_id };
+        self.log_command(key, &command.payload, kind, outcome);
     }
 
     /// Logs a request of a saga that the outcome of its step has kept from running a handler.
@@ -74,11 +96,13 @@ impl EntityHost {
             StepOutcome::Refused(_) => "is skipped, because its step is refused",
             StepOutcome::Cancelled => "is skipped, because its step is cancelled",
         };
-        self.log_command(key, command, ("call", None), outcome);
+
+        let kind = CommandKind::Call { request_id: None };
+        self.log_command(key, command, kind, outcome);
     }
 
     pub(crate) fn log_repeated_message(&self, key: &str, command: &[u8]) {
-        self.log_command(key, command, ("message", None), "is skipped as a repeat");
+        self.log_command(key, command, CommandKind::Message, "is skipped as a repeat");
     }
 
     /// Counts and logs a `handler` that was cancelled at `limit`, which is the value of `setting`.
@@ -99,20 +123,14 @@ impl EntityHost {
         }
     }
 
-    fn log_command(
-        &self,
-        key: &str,
-        command: &[u8],
-        (kind, request_id): (&str, Option<&str>),
-        outcome: &str,
-    ) {
+    fn log_command(&self, key: &str, command: &[u8], kind: CommandKind<'_>, outcome: &str) {
         tracing::trace!(
             target: TARGET,
             entity_type = &**self.name(),
             key,
-            kind,
+            kind = kind.name(),
             handler = self.registered.handler_name(command),
-            request_id,
+            request_id = kind.request_id(),
             outcome,
             "an entity has received a command"
         );

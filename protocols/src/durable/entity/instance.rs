@@ -19,7 +19,8 @@ use crate::durable::runtime::registered::CommandCodec;
 /// Creates the instance for the text of a key, with the default state.
 pub(crate) type Factory = dyn Fn(&str) -> Result<Box<dyn AnyInstance>, CodecError> + Send + Sync;
 
-/// Returns whether a command, which is the second argument, [repeats](codec::is_repeat) a stored one.
+/// Returns whether a command, which is the second argument, [repeats](codec::is_repeat) a stored
+/// one.
 pub(crate) type IsRepeat = fn(&[u8], &[u8]) -> Result<bool, CodecError>;
 
 /// The functions of an entity type that its host needs. They run user code and can panic.
@@ -78,6 +79,7 @@ pub(crate) fn erase<E: DurableEntity>(
     });
     let is_repeat =
         |stored: &[u8], command: &[u8]| codec::is_repeat(stored, command, &decode_command::<E>);
+
     EntityType {
         factory,
         is_repeat,
@@ -93,8 +95,10 @@ pub(crate) fn erase<E: DurableEntity>(
 fn capabilities(handlers: &[&str], tasks: &[TaskKind]) -> BTreeSet<Capability> {
     let handlers = handlers
         .iter()
-        .map(|it| Capability::Handler((*it).to_owned()));
-    let tasks = tasks.iter().map(|it| Capability::Task(it.name.to_owned()));
+        .map(|name| Capability::Handler((*name).to_owned()));
+    let tasks = tasks
+        .iter()
+        .map(|task| Capability::Task(task.name.to_owned()));
     handlers.chain(tasks).collect()
 }
 
@@ -106,9 +110,10 @@ fn decode_command<E: DurableEntity>(record: &[u8]) -> Result<E::Command, CodecEr
 /// `error`.
 pub(crate) fn unmigrated(state: &[u8], error: CodecError) -> Result<u32, CodecError> {
     let stored = Stored::parse(state)?;
-    match stored.is_unsupported(&error) {
-        true => Ok(stored.version()),
-        false => Err(error),
+    if stored.is_unsupported(&error) {
+        Ok(stored.version())
+    } else {
+        Err(error)
     }
 }
 
@@ -120,6 +125,7 @@ pub(crate) fn migrate_reply<E: DurableEntity>(
     if stored.version() == E::REPLY_VERSION {
         return Ok(reply);
     }
+
     let migrated = E::migrate_reply(&decode_command::<E>(command)?, stored);
     let migrated = migrated.map_err(|error| error.in_record("the reply"))?;
     Ok(migrated.map_or(reply, Bytes::from))
@@ -167,21 +173,22 @@ impl<E: DurableEntity> AnyInstance for Instance<E> {
         span: &Span,
     ) -> Result<(&'static str, Handler<'_>), CodecError> {
         let mut command = decode_command::<E>(command)?;
-        if let Some(outcome) = self.context.scope.encoded_outcome()?
-            && !E::set_outcome(&mut command, outcome)?
-        {
-            return Err(CodecError::new(
-                "the handler no longer has an argument for its outcome",
-            ));
+        if let Some(outcome) = self.context.scope.encoded_outcome()? {
+            let has_argument = E::set_outcome(&mut command, outcome)?;
+            if !has_argument {
+                return Err(CodecError::new(
+                    "the handler no longer has an argument for its outcome",
+                ));
+            }
         }
+
         let name = E::describe(&command);
         if !span.is_none() {
             name_span(span, E::NAME, name);
         }
-        Ok((
-            name,
-            Box::pin(self.entity.dispatch(command, &mut self.context)),
-        ))
+
+        let handler: Handler<'_> = Box::pin(self.entity.dispatch(command, &mut self.context));
+        Ok((name, handler))
     }
 }
 
@@ -191,6 +198,7 @@ impl Scope {
         let (Some(outcome), Some(link)) = (&self.outcome, &self.link) else {
             return Ok(None);
         };
+
         let result = match outcome.result.clone() {
             Ok(value) => Ok(link.host.runtime.value_of(value)?),
             Err(error) => Err(error),

@@ -10,14 +10,16 @@ const MAX_KEY_LEN: usize = 1_024;
 
 pub(crate) fn key_text<K: Display + FromStr + PartialEq>(key: &K) -> Result<String, CodecError> {
     let text = codec::encode_key(key)?;
-    check_len("key of an entity", &text, MAX_KEY_LEN).map(|()| text)
+    check_len("key of an entity", &text, MAX_KEY_LEN)?;
+    Ok(text)
 }
 
 pub(crate) fn check_len(what: &str, text: &str, limit: usize) -> Result<(), CodecError> {
-    match text.len() {
-        len if (1..=limit).contains(&len) => Ok(()),
-        len => Err(CodecError::new(format!(
+    let len = text.len();
+    if !(1..=limit).contains(&len) {
+        return Err(CodecError::new(format!(
             "the {what} must have 1 to {limit} bytes, but has {len}"
-        ))),
+        )));
     }
+    Ok(())
 }

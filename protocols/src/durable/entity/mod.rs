@@ -5,20 +5,29 @@
 
 mod activation;
 pub(super) mod actor;
+mod calls;
 pub(super) mod context;
 pub(super) mod definition;
+mod deliveries;
+mod execution;
 pub(super) mod followers;
+mod handler;
 mod handler_log;
 pub(super) mod host;
 pub(super) mod instance;
 pub(super) mod keys;
+mod loading;
 mod outcomes;
 mod pending_tasks;
+mod polls;
+mod preparation;
 mod rebuild;
 mod repair;
 pub(super) mod reply_types;
 pub(super) mod request_filter;
+mod snapshots;
 pub(super) mod starts;
+mod steps;
 mod task_changes;
 #[cfg(feature = "testkit")]
 mod testkit;

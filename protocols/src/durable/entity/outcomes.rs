@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::activation::Origin;
-use super::actor::{EntityActor, accept};
+use super::actor::EntityActor;
 use super::definition::Output;
+use super::execution::accept;
+use super::handler::Origin;
 use crate::durable::attempt::TaskError;
 use crate::durable::shard::commit::Commit;
 use crate::durable::store::records::{Address, Body, EntityKeys, ShardKey, StepReply};
@@ -22,7 +23,7 @@ impl EntityActor {
         if end.owner != self.shard.ownership.owner {
             return Err(not_owned());
         }
-        let (name, position) = (&*end.task.summary.name, end.task.summary.position);
+
         if matches!(end.sequel, Sequel::End(_)) && end.task.callback.is_some() {
             self.activation = match self.take_activation().await {
                 // If the outcome were postponed, commands would see neither it nor the task.
@@ -30,27 +31,29 @@ impl EntityActor {
                 loaded => loaded.ok(),
             };
         }
+
+        let name = &*end.task.summary.name;
+        let position = end.task.summary.position;
         let is_pending = match &mut self.activation {
-            Some(activation) => activation
-                .instance
-                .scope()
-                .pending_tasks
-                .take(name, position),
+            Some(activation) => {
+                let tasks = &mut activation.instance.scope().pending_tasks;
+                tasks.take(name, position)
+            }
             None => {
                 let key = EntityKeys(&self.key).task(name, position);
                 self.shard.get(key).await?.is_some()
             }
         };
+        if !is_pending {
+            return Ok(());
+        }
+
         let stored = match &end.sequel {
-            _ if !is_pending => Ok(()),
             Sequel::End(result) => self.on_task_end(&end.task, result).await,
             Sequel::Retry(next) => {
                 if let Some(activation) = &mut self.activation {
-                    activation
-                        .instance
-                        .scope()
-                        .pending_tasks
-                        .insert(name, next.summary.position);
+                    let tasks = &mut activation.instance.scope().pending_tasks;
+                    tasks.insert(name, next.summary.position);
                 }
                 self.commit_records(|_, commit| {
                     commit.delete_task(&end.task.summary);
@@ -59,7 +62,12 @@ impl EntityActor {
                 })
             }
         };
-        stored.inspect_err(|_| self.activation = None)
+
+        if stored.is_err() {
+            // The pending tasks in memory have changed, but the stored ones have not.
+            self.activation = None;
+        }
+        stored
     }
 
     async fn on_task_end(
@@ -74,10 +82,15 @@ impl EntityActor {
         let Some(mut body) = task.outcome(self.host.name(), result.clone()) else {
             return self.commit_records(consume);
         };
+
         let limit = self.host.config().attempt_timeout;
-        if self.activation.is_some() && self.try_outcome(&body, limit, consume).await? {
-            return Ok(());
+        if self.activation.is_some() {
+            let has_committed = self.try_outcome(&body, limit, consume).await?;
+            if has_committed {
+                return Ok(());
+            }
         }
+
         self.make_migratable(&mut body, &task.payload, 0);
         self.postpone(Arc::new(body), consume)
     }
@@ -85,8 +98,9 @@ impl EntityActor {
     /// Adds `command` to the result in `body`, so that a later release can migrate it, if that fits
     /// into a commit with `used` bytes.
     fn make_migratable(&self, body: &mut Body, command: &Bytes, used: usize) {
-        if used + body.size() + command.len() <= self.host.engine.settings.max_task_size()
-            && let Some(Ok(reply)) = body.outcome.as_mut().map(|it| &mut it.result)
+        let size = used + body.size() + command.len();
+        if size <= self.host.engine.settings.max_task_size()
+            && let Some(Ok(reply)) = body.outcome.as_mut().map(|outcome| &mut outcome.result)
         {
             let whole = StepReply {
                 entity_type: self.host.name().to_string(),
@@ -105,12 +119,12 @@ impl EntityActor {
         consume: impl FnOnce(&Self, &mut Commit) -> Result<(), Refusal>,
     ) -> Result<bool, Refusal> {
         let finish = |this: &Self, commit: &mut Commit, output: &Output| {
-            accept(output).and_then(|()| consume(this, commit))
+            accept(output)?;
+            consume(this, commit)
         };
-        match self
-            .execute(&body.payload, Origin::Message { body, timeout }, finish)
-            .await
-        {
+
+        let origin = Origin::Message { body, timeout };
+        match self.execute(&body.payload, origin, finish).await {
             Err(refusal @ Refusal::Unavailable(_)) => Err(refusal),
             result => Ok(result.is_ok()),
         }
@@ -136,10 +150,11 @@ impl EntityActor {
         entry: &Message,
         timeout: Duration,
     ) -> Result<(), Refusal> {
-        let (key, body) = (ShardKey::Queue(entry.position).encode(), &*entry.body);
+        let key = ShardKey::Queue(entry.position).encode();
         if self.shard.get(key.clone()).await?.is_none() {
             return Ok(());
         }
+
         let finish = |this: &Self, commit: &mut Commit, output: &Output| {
             let to = Address::entity(this.host.name(), &this.key);
             commit.delete(key);
@@ -151,9 +166,10 @@ impl EntityActor {
             );
             accept(output)
         };
-        self.execute(&body.payload, Origin::Message { body, timeout }, finish)
-            .await
-            .map(drop)
+
+        let body = &*entry.body;
+        let origin = Origin::Message { body, timeout };
+        self.execute(&body.payload, origin, finish).await.map(drop)
     }
 
     /// Adds the answer to `message` to `commit`, if its sender waits for one. Otherwise, an `Err`
@@ -168,6 +184,7 @@ impl EntityActor {
         let Some(callback) = &message.callback else {
             return output.map_or(Ok(()), accept);
         };
+
         let result = match output {
             None => Err(TaskError::Cancelled {
                 may_have_run: false,
@@ -176,14 +193,15 @@ impl EntityActor {
                 rejection: Some(reason),
                 ..
             }) => Err(TaskError::Refused(reason.clone())),
-            Some(output) => self
-                .host
-                .engine
-                .settings
-                .limit_result(callback, Ok(output.reply.clone())),
+            Some(output) => {
+                let settings = &self.host.engine.settings;
+                settings.limit_result(callback, Ok(output.reply.clone()))
+            }
         };
+
         let mut body = callback.body(result, None, self.host.tracer().current());
         self.make_migratable(&mut body, &message.payload, commit.size);
+
         let to = Address::entity(&sender.entity_type.into(), &sender.key.into());
         self.shard
             .context()

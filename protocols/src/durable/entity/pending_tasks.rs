@@ -32,11 +32,14 @@ impl PendingTasks {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&str, Position)> {
-        self.offsets.iter().map(|it| read(&self.entries, *it))
+        self.offsets
+            .iter()
+            .map(|offset| read(&self.entries, *offset))
     }
 
     pub(super) fn get(&self, name: &str) -> Option<Position> {
-        let (_, position) = read(&self.entries, self.offsets[self.find(name).ok()?]);
+        let index = self.find(name).ok()?;
+        let (_, position) = read(&self.entries, self.offsets[index]);
         Some(position)
     }
 
@@ -44,6 +47,7 @@ impl PendingTasks {
         self.remove(name);
         let (Ok(index) | Err(index)) = self.find(name);
         self.offsets.insert(index, self.entries.len());
+
         // Enough for any position, so that a first entry takes one allocation.
         self.entries.reserve(name.len() + 32);
         encode_into(&(name, position), &mut self.entries);
@@ -65,6 +69,7 @@ impl PendingTasks {
                 None => self.remove(name),
             }
         }
+
         // A batch that has doubled the map pays for a copy.
         if moved.len() > (self.len() / 2).max(1) {
             self.entries.shrink_to_fit();
@@ -76,10 +81,14 @@ impl PendingTasks {
         let Ok(index) = self.find(name) else {
             return;
         };
+
         self.offsets.remove(index);
         self.removed += 1;
+
+        // Once most entries are removed ones, a copy of the others frees them.
         if self.removed > self.len() {
-            for (name, position) in std::mem::take(self).iter() {
+            let previous = std::mem::take(self);
+            for (name, position) in previous.iter() {
                 self.insert(name, position);
             }
         }
@@ -103,13 +112,16 @@ mod tests {
 
     #[test]
     fn behaves_like_a_map_and_frees_removed_entries() {
-        let (mut tasks, mut model) = (PendingTasks::default(), BTreeMap::new());
+        let mut tasks = PendingTasks::default();
+        let mut model = BTreeMap::new();
+
         for step in 0..3_000 {
             let random = stable_hash(&step.to_string());
             let name = SmolStr::from((random % 37).to_string());
             let position = (random % 5 < 3).then(|| Position::from([random, step, u64::MAX]));
+
             assert_eq!(tasks.get(&name), model.remove(&name));
-            model.extend(position.map(|it| (name.clone(), it)));
+            model.extend(position.map(|position| (name.clone(), position)));
             tasks.apply(&vec![(name, position)]);
             assert!(
                 tasks
@@ -118,6 +130,7 @@ mod tests {
             );
             assert!(tasks.entries.len() <= 2 * 32 * model.len());
         }
+
         for (name, position) in model {
             assert!(!tasks.take(&name, Position::first_at(0)));
             assert!(tasks.take(&name, position));

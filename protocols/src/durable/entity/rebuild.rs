@@ -11,9 +11,11 @@ use std::ops::Range;
 use greenroom::codec::CodecError;
 use tokio::time::sleep;
 
-use super::activation::{Activation, Loaded, PAGE_LEN, SnapshotCommits, run_user_code};
+use super::activation::{Activation, run_user_code};
 use super::actor::EntityActor;
 use super::instance::AnyInstance;
+use super::loading::{Loaded, PAGE_LEN};
+use super::snapshots::SnapshotCommits;
 use crate::durable::handle::OwnedShard;
 use crate::durable::shard::commit::Commit;
 use crate::durable::shard::state::AwaitedWrite;
@@ -45,13 +47,15 @@ impl EntityActor {
     /// Reads the entity, and rebuilds it if its snapshot has no migration. Its earlier commits must
     /// be acknowledged.
     pub(super) async fn load(&mut self) -> Result<Box<Activation>, Refusal> {
-        if let Some(failed) = &self.failed_rebuild {
-            return Err(failed.0.clone());
+        if let Some(FailedRebuild(refusal)) = self.failed_rebuild.as_deref() {
+            return Err(refusal.clone());
         }
+
         let version = match Activation::load(&self.host, &self.shard, &self.key).await? {
             Loaded::Ready(activation) => return Ok(activation),
             Loaded::Unmigrated { version } => version,
         };
+
         match Box::pin(self.rebuild()).await {
             Err(Refusal::Failed(reason)) => {
                 let refusal = Refusal::failed(format_args!(
@@ -71,15 +75,19 @@ impl EntityActor {
     /// Applies all events since the last deletion to the default state. The earlier commits must be
     /// acknowledged.
     pub(super) async fn rebuild(&mut self) -> Result<Box<Activation>, Refusal> {
-        let (host, key) = (&*self.host, &*self.key);
+        let host = &*self.host;
+        let key = &*self.key;
         let keys = EntityKeys(key);
+
         let instance = run_user_code(|| (host.factory)(key))?;
         if !instance.has_events() {
             return Err(Refusal::failed("its type has no events"));
         }
+
         let outline = read_outline(&self.shard, keys, instance).await?;
         let mut activation = outline.activation;
         let marks = activation.marks;
+
         // A pending trim counts too: it can run while the snapshot is being replaced.
         if marks.trimmed > marks.deleted {
             return Err(Refusal::failed(format_args!(
@@ -87,6 +95,7 @@ impl EntityActor {
                 marks.trimmed
             )));
         }
+
         let events = keys.events(marks.deleted + 1..u64::MAX);
         let mut replay = |record: StateKey<'_>, value: &[u8]| {
             let replayed = activation.revision - marks.deleted;
@@ -102,6 +111,7 @@ impl EntityActor {
             activation.restore(record, value).map(drop)
         };
         visit(&self.shard, keys, events, &mut replay).await?;
+
         if outline.snapshot > Some(activation.revision) {
             return Err(activation.missing_event().into());
         }
@@ -116,14 +126,17 @@ impl EntityActor {
         let state = run_user_code(|| activation.instance.encode_state())?;
         let SnapshotCommits { mut parts, last } =
             SnapshotCommits::new(&self.host, keys, activation.revision, &state);
+
         // The new parts can have the keys of the old ones. A crash between two of them must leave
         // no snapshot rather than a mixture.
         let mut first = Commit::default();
         first.delete_snapshot(keys);
-        match parts.is_empty() {
-            true => first.append(last),
-            false => parts.push(last),
+        if parts.is_empty() {
+            first.append(last);
+        } else {
+            parts.push(last);
         }
+
         for commit in std::iter::once(first).chain(parts) {
             let sequence = self.shard.add_to_write(commit)?;
             self.last_write = AwaitedWrite::Sequence(sequence);
@@ -142,17 +155,22 @@ pub(super) async fn read_outline(
         snapshot: None,
         has_skip: false,
     };
+
     let mut add = |record: StateKey<'_>, value: &[u8]| {
         match record {
             StateKey::Snapshot => {
-                let revision = decode::<StoredSnapshot<'_>>(value).map(|it| it.revision);
+                let revision = decode::<StoredSnapshot<'_>>(value).map(|stored| stored.revision);
                 outline.snapshot = Some(revision.unwrap_or(outline.activation.revision + 1));
             }
             StateKey::Skip => outline.has_skip = true,
-            _ => _ = outline.activation.restore(record, value)?,
+            _ => {
+                // Only a snapshot can lack a migration.
+                let _ = outline.activation.restore(record, value)?;
+            }
         }
         Ok(())
     };
+
     let range = keys.state().start..keys.event(0);
     visit(shard, keys, range, &mut add).await?;
     Ok(outline)
@@ -171,6 +189,7 @@ pub(super) async fn visit(
         for (record, value) in &page.records {
             run_user_code(|| visitor(keys.decode(record)?, value))?;
         }
+
         match page.records.last() {
             Some((last, _)) if page.has_more => range.start = successor(last),
             _ => return Ok(()),
@@ -188,5 +207,6 @@ async fn scan_with_retries(shard: &OwnedShard, range: &Range<Vec<u8>>) -> Result
         shard.check_owned()?;
         sleep(retry.next_delay()).await;
     }
+
     scan().await
 }

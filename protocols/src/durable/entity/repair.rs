@@ -7,9 +7,10 @@ use std::sync::Arc;
 use greenroom::codec::CodecError;
 use tracing::Span;
 
-use super::activation::{Activation, Origin, run_user_code};
+use super::activation::{Activation, run_user_code};
 use super::actor::EntityActor;
 use super::context::Scope;
+use super::handler::Origin;
 use super::instance::{AnyInstance, Handler};
 use super::rebuild::{read_outline, visit};
 use crate::durable::attempt::{AttemptFuture, Task, TaskError};
@@ -27,6 +28,7 @@ impl EntityActor {
     pub(super) async fn on_repair(&mut self, repair: Repair) -> Result<(), Refusal> {
         self.enter().await?;
         self.flush().await?;
+
         match repair {
             Repair::Rebuild => self.on_rebuild().await?,
             Repair::Delete {
@@ -36,6 +38,7 @@ impl EntityActor {
                 self.on_delete(last_deletion, is_forced).await?;
             }
         }
+
         self.failed_rebuild = None;
         Ok(())
     }
@@ -43,16 +46,22 @@ impl EntityActor {
     async fn on_rebuild(&mut self) -> Result<(), Refusal> {
         let mut rebuilt = self.rebuild().await?;
         let revision = rebuilt.revision;
-        if let Some(mut previous) = self.activation.take().filter(|it| !it.followers.is_empty()) {
+
+        if let Some(mut previous) = self.activation.take()
+            && !previous.followers.is_empty()
+        {
             let state = run_user_code(|| rebuilt.instance.encode_state());
-            let updates = state.map(|it| Updates::State(revision, it.into()));
+            let updates = state.map(|state| Updates::State(revision, state.into()));
             for follower in previous.followers.take() {
                 self.respond(follower, updates.clone());
             }
         }
+
         self.activation = Some(rebuilt);
         self.flush().await?;
-        let (entity_type, key) = (&**self.host.name(), &*self.key);
+
+        let entity_type = &**self.host.name();
+        let key = &*self.key;
         tracing::info!(
             entity_type,
             key,
@@ -67,6 +76,7 @@ impl EntityActor {
         if stateless.marks.deleted > last_deletion {
             return Ok(());
         }
+
         if !is_forced {
             match self.take_activation().await {
                 Ok(activation) => {
@@ -80,6 +90,7 @@ impl EntityActor {
                 Err(refusal) => return Err(refusal),
             }
         }
+
         // Its subscribers ask again, and get the default state.
         self.activation = None;
         stateless.instance.scope().delete();
@@ -89,7 +100,9 @@ impl EntityActor {
             result => result?,
         }
         self.flush().await?;
-        let (entity_type, key) = (&**self.host.name(), &*self.key);
+
+        let entity_type = &**self.host.name();
+        let key = &*self.key;
         tracing::warn!(
             entity_type,
             key,
@@ -99,16 +112,15 @@ impl EntityActor {
         Ok(())
     }
 
+    /// Cancels each task in a commit of its own, and then deletes the entity.
     async fn delete_in_steps(&mut self, activation: &mut Activation) -> Result<(), Refusal> {
         for (name, _) in activation.instance.scope().pending_tasks.clone().iter() {
             let changes = activation.instance.scope().changes.get_mut();
-            changes
-                .task_changes
-                .get_or_insert_default()
-                .names
-                .insert(name.into(), None);
+            let tasks = changes.task_changes.get_or_insert_default();
+            tasks.names.insert(name.into(), None);
             self.commit_scope(activation).await?;
         }
+
         activation.instance.scope().delete();
         self.commit_scope(activation).await
     }
@@ -118,6 +130,7 @@ impl EntityActor {
         let scope = activation.instance.scope();
         scope.now = self.host.engine.wall_time();
         let read = scope.read_cancelled(&self.shard, &self.key).await;
+
         let origin = Origin::Call { request_id: None };
         let committed = read.and_then(|()| self.commit(activation, origin, |_, _| Ok(())));
         activation.discard_changes();
@@ -133,18 +146,21 @@ impl EntityActor {
         }: ParkedRequest,
     ) -> Result<bool, Refusal> {
         self.enter().await?;
+
         let key = ShardKey::Parked(position).encode();
         let parked = self.shard.get(key.clone()).await?;
         let parked = parked.as_deref().map(decode::<StoredParked>).transpose()?;
         let Some(parked) = parked.filter(|parked| parked.sender == self.key) else {
             return Ok(false);
         };
+
         let mut commit = Commit::default();
         commit.delete(key);
+
         let mut continuation = Continuation::Retry;
         if resolution == Resolution::Discard {
-            let discarded = discard(&self.shard, position, &parked, &mut commit);
-            continuation = discarded.await?;
+            continuation = discard(&self.shard, position, &parked, &mut commit).await?;
+
             // A timer that is parked is the one with its name, because replacing it unparks it.
             if let Some(name) = &parked.timer {
                 commit.delete(EntityKeys(&self.key).timer(name, position));
@@ -178,6 +194,7 @@ async fn discard(
         Destination::Entities(name) => sharding.has_owner(name, &parked.to.key),
         Destination::Sagas(_) | Destination::Cleanup => false,
     };
+
     let entry = shard.get(key.clone()).await?;
     let mut entry = entry.as_deref().map(decode::<Queued>).transpose()?;
     match &mut entry {
@@ -200,16 +217,17 @@ async fn discard(
         }
         _ => entry = None,
     }
-    Ok(match entry {
+
+    match entry {
         Some(entry) => {
             commit.put(key, encode(&entry));
-            Continuation::Empty
+            Ok(Continuation::Empty)
         }
         None => {
             commit.delete_message(&parked.to, position);
-            Continuation::Remove
+            Ok(Continuation::Remove)
         }
-    })
+    }
 }
 
 /// Reads all of the entity `key` but its state. It runs no user code.
@@ -218,6 +236,7 @@ async fn load_stateless(shard: &OwnedShard, key: &str) -> Result<Box<Activation>
     let instance = Box::<Stateless>::default();
     let outline = read_outline(shard, keys, instance).await?;
     let mut activation = outline.activation;
+
     let mut has_events = outline.has_skip;
     activation.revision = outline.snapshot.unwrap_or(activation.revision);
     let events = keys.events(activation.revision + 1..u64::MAX);
@@ -229,6 +248,7 @@ async fn load_stateless(shard: &OwnedShard, key: &str) -> Result<Box<Activation>
         Ok(())
     };
     visit(shard, keys, events, &mut count).await?;
+
     let scope = take(activation.instance.scope());
     activation.instance = Box::new(Stateless { scope, has_events });
     Ok(activation)

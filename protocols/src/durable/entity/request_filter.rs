@@ -18,8 +18,11 @@ use tokio::time::Instant;
 use crate::durable::store::Page;
 use crate::durable::store::records::{EntityKeys, digest, successor};
 
-/// The fewest and the most records in a page.
-const PAGE_LENS: [usize; 2] = [32, 512];
+/// The fewest records in a page, unless they exceed [`PAGE_SIZE`].
+const MIN_PAGE_LEN: usize = 32;
+
+/// The most records in a page.
+const MAX_PAGE_LEN: usize = 512;
 
 /// The bytes that a page should have. The records come with their commands and replies.
 const PAGE_SIZE: usize = 64 << 10;
@@ -40,7 +43,7 @@ pub(crate) struct FilterUsage {
 impl FilterUsage {
     /// Returns whether a load should read a page, although its command may not need it.
     pub(super) fn is_worth_loading(&self) -> bool {
-        self.is_used.load(Relaxed) && self.record_size.load(Relaxed) <= PAGE_SIZE / PAGE_LENS[0]
+        self.is_used.load(Relaxed) && self.record_size.load(Relaxed) <= PAGE_SIZE / MIN_PAGE_LEN
     }
 }
 
@@ -70,6 +73,7 @@ impl RequestFilter {
     /// Creates an empty filter. The earlier commits of `entity` must be acknowledged.
     pub(super) fn new(entity: &str, usage: &Arc<FilterUsage>, limit: usize) -> Self {
         usage.is_used.store(true, Relaxed);
+
         Self {
             hashes: BTreeSet::new(),
             coverage: Coverage::Partial(EntityKeys(entity).requests()),
@@ -87,7 +91,8 @@ impl RequestFilter {
     /// Returns whether to build it again, without the IDs that have outlasted their `retention`.
     pub(super) fn is_stale(&self, retention: Duration) -> bool {
         let age = self.since.elapsed();
-        age >= MIN_LIFETIME && (age >= retention || matches!(self.coverage, Coverage::Overflowed))
+        let has_overflowed = matches!(self.coverage, Coverage::Overflowed);
+        age >= MIN_LIFETIME && (age >= retention || has_overflowed)
     }
 
     /// Returns the keys and the length of the page to read next.
@@ -95,7 +100,8 @@ impl RequestFilter {
         let Coverage::Partial(keys) = &self.coverage else {
             return None;
         };
-        let len = (4 * self.hashes.len()).clamp(PAGE_LENS[0], PAGE_LENS[1]);
+
+        let len = (4 * self.hashes.len()).clamp(MIN_PAGE_LEN, MAX_PAGE_LEN);
         let fitting = PAGE_SIZE.checked_div(self.usage.record_size.load(Relaxed));
         Some((keys.clone(), fitting.unwrap_or(0).clamp(1, len)))
     }
@@ -106,7 +112,11 @@ impl RequestFilter {
             let estimate = &self.usage.record_size;
             estimate.store(mean.max(estimate.load(Relaxed) / 2), Relaxed);
         }
-        page.records.iter().for_each(|(key, _)| self.insert(key));
+
+        for (key, _) in &page.records {
+            self.insert(key);
+        }
+
         match (&mut self.coverage, page.records.last()) {
             (Coverage::Partial(_), _) if !page.has_more => self.coverage = Coverage::Complete,
             (Coverage::Partial(keys), Some((last, _))) => keys.start = successor(last),
@@ -116,12 +126,20 @@ impl RequestFilter {
 
     /// Adds the key of a record. It must precede each commit of one.
     pub(super) fn insert(&mut self, key: &[u8]) {
-        if !matches!(self.coverage, Coverage::Overflowed)
-            && self.hashes.insert(hash(key))
-            && self.usage.hashes.fetch_add(1, Relaxed) >= self.limit
-        {
+        if matches!(self.coverage, Coverage::Overflowed) {
+            return;
+        }
+
+        let is_new = self.hashes.insert(hash(key));
+        if !is_new {
+            return;
+        }
+
+        let used_before = self.usage.hashes.fetch_add(1, Relaxed);
+        if used_before >= self.limit {
             self.clear();
-            (self.coverage, self.since) = (Coverage::Overflowed, Instant::now());
+            self.coverage = Coverage::Overflowed;
+            self.since = Instant::now();
         }
     }
 

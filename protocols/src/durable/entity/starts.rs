@@ -95,13 +95,22 @@ impl Scope {
             if !key.is_empty() {
                 check_len("key of a task", key, MAX_KEY_LEN)?;
             }
-            command.map_err(|it| it.in_record("the arguments of a task"))
+            command.map_err(|error| error.in_record("the arguments of a task"))
         };
+
         let mut changes = self.changes.lock();
-        let payload = payload().map_err(|error| changes.fail(error)).ok()?.into();
+        let payload = match payload() {
+            Ok(payload) => payload.into(),
+            Err(error) => {
+                changes.fail(error);
+                return None;
+            }
+        };
+
         let tasks = changes.task_changes.get_or_insert_default();
         let index = tasks.started.len();
         tasks.names.insert(name.as_str().into(), Some(index));
+
         let summary = TaskSummary {
             entity: Arc::default(),
             name,
@@ -144,17 +153,23 @@ impl Scope {
                 command: command.into(),
                 is_flattened,
             },
-            Err(error) => return changes.fail(error.in_record("the handler of an outcome")),
+            Err(error) => {
+                changes.fail(error.in_record("the handler of an outcome"));
+                return;
+            }
         };
+
         match (work, &mut changes.task_changes) {
             (Some(Work::Task(index)), Some(tasks)) => {
-                tasks.started[index].callback = Some(callback)
+                tasks.started[index].callback = Some(callback);
             }
             (Some(Work::Message(index)), _) => {
-                let (size, (to, body)) = (callback.command.len(), &mut changes.messages[index]);
+                let size = callback.command.len();
+                let (to, body) = &mut changes.messages[index];
                 body.callback = Some(Box::new(callback));
-                if let (Destination::Sagas(_), Some(HostLink { host, .. })) =
-                    (&to.destination, &self.link)
+
+                if matches!(to.destination, Destination::Sagas(_))
+                    && let Some(HostLink { host, .. }) = &self.link
                     && let limit = max_callback_size(host.runtime.store().max_write_size())
                     && size > limit
                 {
@@ -170,11 +185,12 @@ impl Scope {
 
     fn has_task(&self, name: &str) -> bool {
         let changes = self.changes.lock();
-        let changed = changes
-            .task_changes
-            .as_ref()
-            .and_then(|it| it.names.get(name));
-        changed.map_or_else(|| self.pending_tasks.get(name).is_some(), Option::is_some)
+        let tasks = changes.task_changes.as_ref();
+
+        match tasks.and_then(|tasks| tasks.names.get(name)) {
+            Some(index) => index.is_some(),
+            None => self.pending_tasks.get(name).is_some(),
+        }
     }
 
     fn cancel_task(&mut self, name: &str) -> bool {
@@ -187,18 +203,14 @@ impl Scope {
     }
 
     pub(super) fn cancel_all_tasks(&mut self) {
-        let names = &mut self
-            .changes
-            .get_mut()
-            .task_changes
-            .get_or_insert_default()
-            .names;
-        names.values_mut().for_each(|index| *index = None);
-        names.extend(
-            self.pending_tasks
-                .iter()
-                .map(|(name, _)| (name.into(), None)),
-        );
+        let tasks = self.changes.get_mut().task_changes.get_or_insert_default();
+        for index in tasks.names.values_mut() {
+            *index = None;
+        }
+
+        for (name, _) in self.pending_tasks.iter() {
+            tasks.names.insert(name.into(), None);
+        }
     }
 }
 
@@ -291,8 +303,8 @@ impl<E: DurableEntity> EntityContext<E> {
     ) -> Started<'_, E, O> {
         let name = name.borrow().as_str();
         if let Some(version) = self.scope.saga_version(name) {
-            self.scope
-                .start_saga(name, id, codec::encode(version, input));
+            let input = codec::encode(version, input);
+            self.scope.start_saga(name, id, input);
         }
         Started::new(&self.scope, self.scope.last_message())
     }
@@ -303,10 +315,8 @@ impl<'a, E: DurableEntity> NewTask<'a, E> {
     #[doc(hidden)]
     pub fn start<R>(this: Self, kind: &str, key: &str, command: &E::Command) -> Started<'a, E, R> {
         let command = codec::encode(E::COMMAND_VERSION, command);
-        Started::new(
-            this.scope,
-            this.scope.start_task(this.name, kind, key, command),
-        )
+        let work = this.scope.start_task(this.name, kind, key, command);
+        Started::new(this.scope, work)
     }
 }
 

@@ -41,17 +41,19 @@ impl Scope {
         let Some(changes) = &mut self.changes.get_mut().task_changes else {
             return Ok(());
         };
+
         let names = changes.names.keys();
         let cancelled: Vec<_> = names
-            .filter_map(|it| Some((it, self.pending_tasks.get(it)?)))
+            .filter_map(|name| Some((name, self.pending_tasks.get(name)?)))
             .collect();
+
         for part in cancelled.chunks(READ_LEN) {
-            let reads = part
+            let reads: Vec<_> = part
                 .iter()
-                .map(|(name, at)| read_task(shard, entity, name, *at));
-            changes
-                .cancelled
-                .extend(try_join_all(reads.collect::<Vec<_>>()).await?);
+                .map(|(name, position)| read_task(shard, entity, name, *position))
+                .collect();
+            let tasks = try_join_all(reads).await?;
+            changes.cancelled.extend(tasks);
         }
         Ok(())
     }
@@ -66,17 +68,21 @@ impl Scope {
         let Some(changes) = self.changes.get_mut().task_changes.take() else {
             return Ok(Vec::new());
         };
+
         let before = self.pending_tasks.len();
-        let count = before - changes.cancelled.len() + changes.names.values().flatten().count();
+        let started = changes.names.values().flatten().count();
+        let count = before - changes.cancelled.len() + started;
         if count > shard.engine.config().max_tasks.max(before) {
             shard.engine.update(|engine| engine.count(Counter::Refusal));
             return Err(Refusal::Overloaded(format!(
                 "the entity would have {count} tasks; use more entities, or raise `max_tasks`"
             )));
         }
+
         let mut positions = SmallVec::<[_; 1]>::new();
         for (index, mut task) in changes.started.into_iter().enumerate() {
-            let size = task.payload.len() + task.callback.as_ref().map_or(0, |it| it.command.len());
+            let callback = task.callback.as_ref();
+            let size = task.payload.len() + callback.map_or(0, |callback| callback.command.len());
             if size > shard.settings().max_task_size() {
                 return Err(Refusal::failed(format_args!(
                     "the task {:?} takes {size} bytes, but the limit is {}; pass less",
@@ -84,16 +90,23 @@ impl Scope {
                     shard.settings().max_task_size()
                 )));
             }
+
             task.summary.entity = Arc::clone(entity);
             task.summary.position.id = shard.next_id();
             positions.push(task.summary.position);
-            match changes.names[&*task.summary.name] == Some(index) {
-                true => commit.put_task(Arc::new(task)),
-                false => shard
+
+            // The same command may have cancelled or replaced the task.
+            let is_current = changes.names[&*task.summary.name] == Some(index);
+            if is_current {
+                commit.put_task(Arc::new(task));
+            } else {
+                shard
                     .context()
-                    .cancel_task(commit, &task, Progress::NotStarted),
+                    .cancel_task(commit, &task, Progress::NotStarted);
             }
         }
+
+        // The engine adds these records, because only it knows whether an attempt has begun.
         for task in &changes.cancelled {
             let mut largest = Commit::default();
             shard
@@ -102,10 +115,10 @@ impl Scope {
             commit.size += largest.size;
         }
         commit.cancelled_tasks = changes.cancelled;
+
         let names = changes.names.into_iter();
-        Ok(names
-            .map(|(name, index)| (name, index.map(|it| positions[it])))
-            .collect())
+        let moved = names.map(|(name, index)| (name, index.map(|index| positions[index])));
+        Ok(moved.collect())
     }
 }
 

@@ -68,7 +68,7 @@ impl<E: DurableEntity> EntityContext<E> {
         let events = take(&mut self.valid_changes().events);
         events
             .iter()
-            .map(|it| decode(it, E::EVENT_VERSION))
+            .map(|event| decode(event, E::EVENT_VERSION))
             .collect()
     }
 
@@ -93,18 +93,17 @@ impl<E: DurableEntity> EntityContext<E> {
         &mut self,
         name: SagaName<I, O>,
     ) -> Vec<(String, I)> {
-        let starts = self
-            .take_sent(&Destination::Sagas(name.as_str().into()))
-            .into_iter();
+        let starts = self.take_sent(&Destination::Sagas(name.as_str().into()));
         let decode =
             |(to, body): (Address, Body)| (to.key.as_ref().to_owned(), decode(&body.payload, 1));
-        starts.map(decode).collect()
+        starts.into_iter().map(decode).collect()
     }
 
     /// Removes and returns the name, first tick and command of each timer that was set and not
     /// cancelled. [`has_timer`](Self::has_timer) still reports them.
     pub fn take_timers(&mut self) -> Vec<(String, SystemTime, E::Command)> {
         let changed = take(&mut self.valid_changes().timers);
+
         let mut set = Vec::new();
         for (name, body) in changed {
             self.scope.timers.remove(&name);
@@ -128,18 +127,19 @@ impl<E: DurableEntity> EntityContext<E> {
     /// handler.
     pub fn take_tasks(&mut self) -> Vec<(String, E::Command)> {
         let changes = self.valid_changes().task_changes.take().unwrap_or_default();
+
         let names = changes.names.iter();
-        self.scope.pending_tasks.apply(
-            &names
-                .map(|(name, index)| (name.clone(), index.map(|_| Position::first_at(0))))
-                .collect(),
-        );
-        let started = changes.started.into_iter().enumerate();
-        let started =
-            started.filter(|(index, it)| changes.names[&*it.summary.name] == Some(*index));
+        let moved = names.map(|(name, index)| (name.clone(), index.map(|_| Position::first_at(0))));
+        self.scope.pending_tasks.apply(&moved.collect());
+
+        let mut started = Vec::new();
+        for (index, task) in changes.started.into_iter().enumerate() {
+            if changes.names[&*task.summary.name] == Some(index) {
+                let command = decode(&task.payload, E::COMMAND_VERSION);
+                started.push((task.summary.name, command));
+            }
+        }
         started
-            .map(|(_, it)| (it.summary.name, decode(&it.payload, E::COMMAND_VERSION)))
-            .collect()
     }
 
     fn take_sent(&self, destination: &Destination) -> Vec<(Address, Body)> {

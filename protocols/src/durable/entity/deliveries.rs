@@ -1,0 +1,190 @@
+//! How an [`EntityActor`] handles delivered messages and timers, and cleans up its inbox.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::OptionFuture;
+use tokio::time::Instant;
+
+use super::actor::EntityActor;
+use super::definition::Output;
+use super::execution::accept;
+use super::handler::Origin;
+use crate::durable::shard::commit::Commit;
+use crate::durable::store::records::{EntityKeys, Inbox, Timer, encode};
+use crate::durable::wire::{Cleanup, Delivery, Message, Messages, Receipt, Refusal, not_owned};
+use crate::durable::workers::inbox::{SenderId, finish_cleanup, is_obsolete, read_inbox};
+
+/// The time after which an entity returns the rest of a delivery, to serve its other requests.
+const DELIVERY_TIME_SLICE: Duration = Duration::from_millis(100);
+
+impl EntityActor {
+    pub(super) async fn on_delivery(
+        &mut self,
+        delivery: &Delivery,
+    ) -> Result<Vec<Receipt>, Refusal> {
+        self.enter().await?;
+
+        let Delivery {
+            sender_type,
+            channels,
+            timeout,
+            timer_owner,
+        } = delivery;
+        if timer_owner.is_some_and(|owner| owner != self.shard.ownership.owner) {
+            return Err(not_owned());
+        }
+
+        // All reads start before the first one is awaited.
+        let mut reads = Vec::new();
+        for Messages { sender, messages } in channels {
+            let is_timer = messages.iter().all(|message| message.position.is_timer());
+            let key = (!is_timer).then(|| EntityKeys(&self.key).inbox(sender_type, sender));
+            reads.push(key.map(|key| read_inbox(&self.shard, key)));
+        }
+
+        let limit = Duration::from_millis(*timeout);
+        let mut receipts = Vec::new();
+        let mut slice_end = None;
+        for (Messages { sender, messages }, read) in channels.iter().zip(reads) {
+            let sender = SenderId::new(sender_type, sender);
+            let mut inbox = OptionFuture::from(read).await.transpose()?.flatten();
+            let mut receipt = Receipt::default();
+
+            for message in messages {
+                if slice_end.is_some_and(|end| Instant::now() >= end) {
+                    if receipt.handled > 0 {
+                        receipts.push(receipt);
+                    }
+                    return Ok(receipts);
+                }
+
+                let id = message.position.id;
+                let command = &message.body.payload;
+                let is_repeat = matches!(inbox, Some(Inbox::Messages { last, .. }) if id <= last);
+                if is_repeat {
+                    self.host.log_repeated_message(&self.key, command);
+                } else {
+                    // The slice begins with the first handler, so each delivery makes progress.
+                    slice_end.get_or_insert_with(|| Instant::now() + DELIVERY_TIME_SLICE);
+
+                    let handled = if message.position.is_timer() {
+                        self.on_timer(message, limit).await
+                    } else {
+                        self.on_message(sender, message, &mut inbox, limit).await
+                    };
+                    if let Err(refusal) = handled {
+                        let refusal = self.host.registered.defer_stranded(command, refusal);
+                        receipt.refusal = Some(refusal);
+                    }
+                }
+
+                match receipt.refusal {
+                    None => receipt.handled += 1,
+                    Some(refusal @ Refusal::Unavailable(_)) => return Err(refusal),
+                    Some(_) => break,
+                }
+            }
+
+            receipts.push(receipt);
+        }
+
+        Ok(receipts)
+    }
+
+    /// Handles a message that `inbox`, the record of its sender, does not include.
+    async fn on_message(
+        &mut self,
+        sender: SenderId<'_>,
+        message: &Message,
+        inbox: &mut Option<Inbox>,
+        limit: Duration,
+    ) -> Result<(), Refusal> {
+        let last = message.position.id;
+        let since = match inbox {
+            Some(record) => record.since().max(message.since),
+            None => message.since,
+        };
+        let record = Inbox::Messages { last, since };
+
+        let is_new = inbox.is_none();
+        if is_new && is_obsolete(&self.shard, sender, &record).await? {
+            self.host
+                .log_repeated_message(&self.key, &message.body.payload);
+            return Ok(());
+        }
+
+        let consume = |this: &Self, commit: &mut Commit| {
+            let key = EntityKeys(&this.key).inbox(sender.entity_type, sender.key);
+            if is_new {
+                this.shard
+                    .context()
+                    .schedule_cleanup(commit, &this.key, &key);
+            }
+            commit.put(key, encode(&record));
+            Ok(())
+        };
+
+        let body = &*message.body;
+        if body.is_discarded() {
+            self.commit_records(|this, commit| {
+                this.answer(commit, sender, body, None)?;
+                consume(this, commit)
+            })?;
+        } else if body.outcome.is_none() {
+            let origin = Origin::Message {
+                body,
+                timeout: limit,
+            };
+            let finish = |this: &Self, commit: &mut Commit, output: &Output| {
+                this.answer(commit, sender, body, Some(output))?;
+                consume(this, commit)
+            };
+            self.execute(&body.payload, origin, finish).await?;
+        } else {
+            let has_committed = self.try_outcome(body, limit, consume).await?;
+            if !has_committed {
+                self.postpone(Arc::clone(&message.body), consume)?;
+            }
+        }
+
+        *inbox = Some(record);
+        Ok(())
+    }
+
+    async fn on_timer(&mut self, tick: &Message, limit: Duration) -> Result<(), Refusal> {
+        if tick.body.outcome.is_some() {
+            return self.on_postponed(tick, limit).await;
+        }
+
+        let activation = self.take_activation().await?;
+        let activation = self.activation.insert(activation);
+
+        let body = &*tick.body;
+        let timers = &activation.instance.scope().timers;
+        let is_set = |timer: &&Timer| timers.get(&timer.name) == Some(&tick.position);
+        let Some(timer) = body.timer.as_deref().filter(is_set) else {
+            // The timer has fired already, or was cancelled or replaced.
+            return Ok(());
+        };
+
+        let origin = Origin::Timer {
+            timer,
+            body,
+            timeout: limit,
+        };
+        let handled = self.execute(&body.payload, origin, |_, _, output| accept(output));
+        handled.await.map(drop)
+    }
+
+    /// Runs in the actor, so that no message or step changes the record meanwhile.
+    pub(super) async fn on_cleanup(&mut self, cleanup: Cleanup) -> Result<(), Refusal> {
+        self.enter().await?;
+
+        let commit = finish_cleanup(&self.shard, &self.key, cleanup).await?;
+        self.commit_records(|_, records| {
+            *records = commit;
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,84 @@
+//! How an [`EntityActor`] executes, resolves and compensates the step of a saga.
+
+use super::actor::EntityActor;
+use super::definition::Output;
+use super::execution::accept;
+use super::handler::Origin;
+use crate::durable::engine::Counter;
+use crate::durable::shard::commit::Commit;
+use crate::durable::store::records::{EntityKeys, Inbox, StepOutcome, encode};
+use crate::durable::wire::{Refusal, StepAction, StepId};
+use crate::durable::workers::inbox::{SenderId, is_obsolete, read_inbox};
+
+impl EntityActor {
+    /// Returns the outcome that `step` has after `action`.
+    pub(super) async fn on_step(
+        &mut self,
+        step: &StepId,
+        action: StepAction,
+        command: &[u8],
+    ) -> Result<StepOutcome, Refusal> {
+        let entity_type = &*step.sender_type;
+        let sender_key = &*step.sender;
+        let key = EntityKeys(&self.key).step(entity_type, sender_key, step.saga, step.index);
+        let record = |outcome| Inbox::Step {
+            saga: step.saga,
+            since: step.started_at,
+            outcome,
+        };
+
+        let mut stored = match read_inbox(&self.shard, key.clone()).await? {
+            Some(Inbox::Step { outcome, .. }) => Some(outcome),
+            _ => None,
+        };
+
+        let sender = SenderId::new(entity_type, sender_key);
+        let is_new = stored.is_none();
+        let cancelled = record(StepOutcome::Cancelled);
+        if is_new && is_obsolete(&self.shard, sender, &cancelled).await? {
+            stored = Some(StepOutcome::Cancelled);
+        }
+
+        let put = |this: &Self, commit: &mut Commit, record: &Inbox| {
+            if is_new {
+                this.shard
+                    .context()
+                    .schedule_cleanup(commit, &this.key, &key);
+            }
+            commit.put(key.clone(), encode(record));
+            Ok(())
+        };
+        let outcome_of = |output: &Output| match (action, &output.rejection) {
+            (StepAction::Execute, Some(reason)) => Ok(StepOutcome::Refused(reason.clone())),
+            (StepAction::Compensate, _) => accept(output).map(|()| StepOutcome::Cancelled),
+            _ => accept(output).map(|()| StepOutcome::Done(output.reply.clone().into())),
+        };
+
+        let outcome = match (stored, action) {
+            // The record keeps a delayed attempt of the step from running.
+            (None, StepAction::Resolve | StepAction::Compensate) => {
+                self.commit_records(|this, commit| put(this, commit, &cancelled))?;
+                StepOutcome::Cancelled
+            }
+            (None, _) | (Some(StepOutcome::Done(_)), StepAction::Compensate) => {
+                let finish = |this: &Self, commit: &mut Commit, output: &Output| {
+                    // A saga that has begun must be able to finish, or to compensate.
+                    commit.needs_space = false;
+                    put(this, commit, &record(outcome_of(output)?))
+                };
+                let origin = Origin::Call { request_id: None };
+                let output = self.execute(command, origin, finish).await?;
+                return outcome_of(&output);
+            }
+            (Some(outcome), _) => {
+                self.host
+                    .engine
+                    .update(|engine| engine.count(Counter::Duplicate));
+                outcome
+            }
+        };
+
+        self.host.log_skipped_step(&self.key, command, &outcome);
+        Ok(outcome)
+    }
+}
