@@ -38,6 +38,7 @@ impl ShardItems {
             self.start += 1;
             self.size -= memory_of(&item);
         }
+
         if self.items.is_empty() {
             self.items.shrink_to(KEPT_CAPACITY);
         }
@@ -58,55 +59,58 @@ impl RecentItems {
     ) {
         let shard = self.shards.entry(shard).or_default();
         let others = self.size - shard.size;
-        if shard.start + shard.items.len() as u64 != offset {
+
+        // The items must be consecutive, so a gap discards the earlier ones.
+        let end = shard.start + shard.items.len() as u64;
+        if end != offset {
             *shard = ShardItems {
                 start: offset,
                 ..ShardItems::default()
             };
         }
+
         shard.size += items.iter().map(memory_of).sum::<usize>();
         shard.items.extend(items);
+
         let share = (limit / 2 / shards.max(1)).min(limit.saturating_sub(others));
         let allowed = (limit / 2).saturating_sub(others).max(share);
-        shard.drop_while(|it| it.size > allowed);
+        shard.drop_while(|shard| shard.size > allowed);
         self.size = others + shard.size;
     }
 
     /// Returns the first of the items at `offsets`, or none if that is not here.
     pub(crate) fn get(&self, shard: u32, offsets: &Range<u64>) -> Vec<Item> {
-        let Some(shard) = self
-            .shards
-            .get(&shard)
-            .filter(|it| it.start <= offsets.start)
-        else {
+        let shard = self.shards.get(&shard);
+        let Some(shard) = shard.filter(|shard| shard.start <= offsets.start) else {
             return Vec::new();
         };
-        let items = shard
-            .items
-            .iter()
-            .take((offsets.end - shard.start) as usize);
+
+        let start = (offsets.start - shard.start) as usize;
+        let end = (offsets.end - shard.start) as usize;
+
+        let mut page = Vec::new();
         let mut size = 0;
-        let fits = |item: &&Item| {
-            let fits = size < MAX_PAGE_SIZE;
+        for item in shard.items.iter().take(end).skip(start) {
+            if size >= MAX_PAGE_SIZE {
+                break;
+            }
             size += item.size();
-            fits
-        };
-        items
-            .skip((offsets.start - shard.start) as usize)
-            .take_while(fits)
-            .cloned()
-            .collect()
+            page.push(item.clone());
+        }
+        page
     }
 
     /// Drops the items of `shard` before `offset`.
     pub(super) fn release(&mut self, shard: u32, offset: u64) {
         if let Some(shard) = self.shards.get_mut(&shard) {
-            self.size -= shard.drop_while(|it| it.start < offset);
+            self.size -= shard.drop_while(|shard| shard.start < offset);
         }
     }
 
     pub(super) fn remove_shard(&mut self, shard: u32) {
-        self.size -= self.shards.remove(&shard).map_or(0, |it| it.size);
+        if let Some(removed) = self.shards.remove(&shard) {
+            self.size -= removed.size;
+        }
     }
 
     pub(super) fn check_invariants(&self) -> Result<(), Violation> {

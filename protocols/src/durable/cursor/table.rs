@@ -76,9 +76,8 @@ impl ProjectionTable {
 
     /// Returns whether the projection `name` runs here, and cannot start after deleted events.
     pub(crate) fn needs_all_events(&self, name: &str) -> bool {
-        self.running
-            .get(name)
-            .is_some_and(|it| !it.config.starts_at_oldest)
+        let running = self.running.get(name);
+        running.is_some_and(|running| !running.config.starts_at_oldest)
     }
 
     /// Returns the key that sends the messages of the projection `name` in `shard`.
@@ -101,7 +100,8 @@ impl ProjectionTable {
 // The cursors.
 impl ProjectionTable {
     pub(crate) fn open_shard(&mut self, shard: u32, stored: Vec<(Arc<str>, StoredCursor)>) {
-        let cursors = stored.into_iter().map(|(name, it)| (name, Cursor::new(it)));
+        let stored = stored.into_iter();
+        let cursors = stored.map(|(name, cursor)| (name, Cursor::new(cursor)));
         self.cursors.insert(shard, cursors.collect());
         self.activate(shard);
     }
@@ -117,6 +117,7 @@ impl ProjectionTable {
         let Some(running) = self.running.get_mut(name) else {
             return Vec::new();
         };
+
         let cursor = |shard: &u32| self.cursors.get(shard)?.get(name);
         running
             .active
@@ -129,7 +130,7 @@ impl ProjectionTable {
         let running = self
             .cursors(shard)
             .filter(|(name, _)| self.is_running(name));
-        if let Some(offset) = running.map(|(_, it)| it.stored.offset).min() {
+        if let Some(offset) = running.map(|(_, cursor)| cursor.stored.offset).min() {
             self.recent.release(shard, offset);
         }
     }
@@ -169,9 +170,10 @@ impl ProjectionTable {
 
     /// Returns the lowest offset at which a projection could continue in `shard`.
     pub(crate) fn slowest_offset(&self, shard: u32) -> Option<u64> {
-        let offsets = self
-            .cursors(shard)
-            .flat_map(|(_, it)| [Some(it.stored.offset), it.unsaved.map(|it| it.offset)]);
+        let offsets = self.cursors(shard).flat_map(|(_, cursor)| {
+            let unsaved = cursor.unsaved.map(|unsaved| unsaved.offset);
+            [Some(cursor.stored.offset), unsaved]
+        });
         offsets.flatten().min()
     }
 
@@ -181,6 +183,7 @@ impl ProjectionTable {
         let Some(cursors) = self.cursors.get_mut(&shard) else {
             return false;
         };
+
         let mut has_fallen_behind = false;
         for cursor in cursors.values_mut() {
             if cursor.stored.offset < end && cursor.behind_since.is_none() {
@@ -188,6 +191,7 @@ impl ProjectionTable {
                 has_fallen_behind = true;
             }
         }
+
         if has_fallen_behind {
             self.activate(shard);
         }
@@ -204,19 +208,19 @@ impl ProjectionTable {
         effects: &mut Effects,
     ) -> bool {
         let number = shard.ownership().shard;
-        let cursor = self
-            .cursors
-            .get_mut(&number)
-            .and_then(|it| it.get_mut(name));
-        let Some(cursor) = cursor.filter(|it| it.is_delivering) else {
+        let cursors = self.cursors.get_mut(&number);
+        let cursor = cursors.and_then(|cursors| cursors.get_mut(name));
+        let Some(cursor) = cursor.filter(|cursor| cursor.is_delivering) else {
             return false;
         };
         let Some(running) = self.running.get(name) else {
             return false;
         };
+
         let sender = running.senders.get(number as usize);
-        cursor.is_delivering =
-            sender.is_some_and(|it| dispatcher.has_sender(it) || shard.has_unwritten_message(it));
+        cursor.is_delivering = sender.is_some_and(|sender| {
+            dispatcher.has_sender(sender) || shard.has_unwritten_message(sender)
+        });
         if !cursor.is_delivering {
             cursor.answer_waiters(effects);
         }

@@ -77,6 +77,17 @@ struct Channel {
     is_parked: bool,
 }
 
+impl Channel {
+    /// Notes that the first message has found no room, and returns the refusal that this counts as.
+    fn count_overload(&mut self, error: String) -> Refusal {
+        self.overloads += 1;
+        match self.overloads % OVERLOADS_PER_FAILURE {
+            0 => Refusal::Failed(error),
+            _ => Refusal::Overloaded(error),
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Turn {
     pub(crate) route: Arc<Route>,
@@ -137,7 +148,9 @@ impl DeliveryBatch {
     /// Returns the shard of the timers in this batch, which is that of its recipient.
     pub(crate) fn timer_shard(&self) -> Option<u32> {
         let mut routes = self.channels.iter().map(|(turn, _)| &turn.route);
-        routes.find(|it| it.timer.is_some()).map(|it| it.shard)
+        routes
+            .find(|route| route.timer.is_some())
+            .map(|route| route.shard)
     }
 }
 
@@ -214,6 +227,7 @@ impl MessageDispatcher {
             .senders
             .entry(Arc::clone(&route.sender))
             .or_default();
+
         match route.timer {
             Some(_) if channel.is_some() => return,
             Some(_) => backlog.timers += 1,
@@ -222,18 +236,26 @@ impl MessageDispatcher {
                 sender.messages += 1;
             }
         }
-        let is_parked = channel.as_ref().map_or(is_parked, |it| it.is_parked);
+
+        // A message shares the state of the channel that it joins.
+        let is_parked = channel
+            .as_ref()
+            .map_or(is_parked, |channel| channel.is_parked);
         match route.timer {
             Some(_) => backlog.parked_timers += usize::from(is_parked),
             None => backlog.parked_messages += usize::from(is_parked),
         }
+
         if is_parked || self.cached_size + pending.size > CACHE_SIZE {
             pending.body = None;
         }
         self.cached_size += cached_size(&pending);
+
         if let Some(channel) = channel {
-            return channel.queue.push_back(pending);
+            channel.queue.push_back(pending);
+            return;
         }
+
         sender.channels += 1;
         let route = Arc::new(route);
         let ticket = self.next_number();
@@ -246,32 +268,37 @@ impl MessageDispatcher {
             is_parked,
         };
         self.channels.insert(Arc::clone(&route), channel);
+
         if !is_parked {
-            self.needs_sender = true;
-            self.make_ready(Ready::Channel(Turn {
+            let turn = Turn {
                 route,
                 path,
                 ticket,
-            }));
+            };
+            self.needs_sender = true;
+            self.make_ready(Ready::Channel(turn));
         }
     }
 
     /// Gives a channel that was just inserted the `failures` of an earlier owner, and delays it.
     pub(crate) fn restore_failures(&mut self, route: Route, failures: u32, until: Duration) {
         let ticket = self.next_number();
-        if let Some(channel) = self.channels.get_mut(&route).filter(|it| it.failures == 0) {
-            (channel.failures, channel.ticket) = (failures, ticket);
-            let (route, path) = (Arc::new(route), channel.path);
-            self.needs_sender = true;
-            self.delay(
-                until,
-                Ready::Channel(Turn {
-                    route,
-                    path,
-                    ticket,
-                }),
-            );
-        }
+        let channel = self.channels.get_mut(&route);
+        let Some(channel) = channel.filter(|channel| channel.failures == 0) else {
+            return;
+        };
+
+        // The new ticket invalidates the turn that the channel got when it was inserted.
+        channel.failures = failures;
+        channel.ticket = ticket;
+
+        let turn = Turn {
+            route: Arc::new(route),
+            path: channel.path,
+            ticket,
+        };
+        self.needs_sender = true;
+        self.delay(until, Ready::Channel(turn));
     }
 
     /// Removes the first message of a channel, and the channel if that was its last one.
@@ -280,9 +307,11 @@ impl MessageDispatcher {
         let pending = channel.queue.pop_front()?;
         let backlog = &mut self.backlogs[channel.path.to];
         let sender = backlog.senders.get_mut(&route.sender)?;
+
         channel.failures = 0;
         channel.overloads = 0;
         self.cached_size -= cached_size(&pending);
+
         match route.timer {
             Some(_) => {
                 backlog.timers -= 1;
@@ -294,6 +323,7 @@ impl MessageDispatcher {
                 backlog.parked_messages -= usize::from(channel.is_parked);
             }
         }
+
         if channel.queue.is_empty() {
             self.channels.remove(route);
             sender.channels -= 1;
@@ -301,6 +331,7 @@ impl MessageDispatcher {
                 backlog.senders.remove(&route.sender);
             }
         }
+
         Some(pending.position)
     }
 
@@ -318,31 +349,36 @@ impl MessageDispatcher {
             Continuation::Retry => {}
             Continuation::Empty => {
                 let channel = self.channels.get_mut(&route);
-                if let Some(first) = channel.and_then(|it| it.queue.front_mut()) {
+                if let Some(first) = channel.and_then(|channel| channel.queue.front_mut()) {
                     self.cached_size -= cached_size(first);
                     first.body = None;
                 }
             }
-            Continuation::Remove => drop(self.remove_first(&route)),
-        }
-        if let Some(channel) = self.channels.get_mut(&route).filter(|it| it.is_parked) {
-            channel.is_parked = false;
-            channel.failures = 0;
-            let backlog = &mut self.backlogs[channel.path.to];
-            match route.timer {
-                Some(_) => backlog.parked_timers -= 1,
-                None => backlog.parked_messages -= channel.queue.len(),
+            Continuation::Remove => {
+                self.remove_first(&route);
             }
-            let route = Arc::new(route);
-            let path = channel.path;
-            let ticket = channel.ticket;
-            self.needs_sender = true;
-            self.make_ready(Ready::Channel(Turn {
-                route,
-                path,
-                ticket,
-            }));
         }
+
+        let channel = self.channels.get_mut(&route);
+        let Some(channel) = channel.filter(|channel| channel.is_parked) else {
+            return;
+        };
+        channel.is_parked = false;
+        channel.failures = 0;
+
+        let backlog = &mut self.backlogs[channel.path.to];
+        match route.timer {
+            Some(_) => backlog.parked_timers -= 1,
+            None => backlog.parked_messages -= channel.queue.len(),
+        }
+
+        let turn = Turn {
+            route: Arc::new(route),
+            path: channel.path,
+            ticket: channel.ticket,
+        };
+        self.needs_sender = true;
+        self.make_ready(Ready::Channel(turn));
     }
 
     /// Returns whether a message may be added to `route`, with the limits multiplied by `factor`.
@@ -353,15 +389,16 @@ impl MessageDispatcher {
         let limit = self.config.max_backlog.saturating_mul(factor);
         let channel = self.channels.get(route);
         let backlog = &self.backlogs[self.partitions.of_recipient(&route.to)];
-        let total = match channel.is_some_and(|it| it.is_parked) {
-            true => backlog.parked_messages,
-            false => backlog.messages - backlog.parked_messages,
+
+        let total = if channel.is_some_and(|channel| channel.is_parked) {
+            backlog.parked_messages
+        } else {
+            backlog.messages - backlog.parked_messages
         };
-        let of_sender = backlog
-            .senders
-            .get(&route.sender)
-            .map_or(0, |it| it.messages);
-        let of_channel = channel.map_or(0, |it| it.queue.len());
+        let share = backlog.senders.get(&route.sender);
+        let of_sender = share.map_or(0, |share| share.messages);
+        let of_channel = channel.map_or(0, |channel| channel.queue.len());
+
         total < limit
             && backlog.parked_messages < limit.saturating_mul(PARKED_FACTOR)
             && of_sender < limit.div_ceil(10)
@@ -370,9 +407,8 @@ impl MessageDispatcher {
 
     /// Returns whether any message or due timer of `sender` is undelivered.
     pub(crate) fn has_sender(&self, sender: &str) -> bool {
-        self.backlogs
-            .iter()
-            .any(|it| it.senders.contains_key(sender))
+        let mut backlogs = self.backlogs.iter();
+        backlogs.any(|backlog| backlog.senders.contains_key(sender))
     }
 
     /// Returns the routes that have messages or timers, in no particular order.
@@ -382,7 +418,8 @@ impl MessageDispatcher {
 
     /// Returns whether a message of `sender` is parked. It takes linear time.
     pub(crate) fn has_parked(&self, sender: &str) -> bool {
-        (self.channels.iter()).any(|(route, it)| it.is_parked && *route.sender == *sender)
+        let mut channels = self.channels.iter();
+        channels.any(|(route, channel)| channel.is_parked && *route.sender == *sender)
     }
 
     /// Returns whether the last batch to the partition of `to` found its recipient unavailable.
@@ -396,23 +433,31 @@ impl MessageDispatcher {
         let backlog = &self.backlogs[partition];
         let window = self.config.max_concurrent_recipients.saturating_mul(2);
         let limit = self.config.max_backlog;
-        let room = limit.saturating_sub(backlog.timers - backlog.parked_timers);
+
         let is_full = backlog.parked_timers >= limit.saturating_mul(PARKED_FACTOR);
-        match is_full || backlog.ready_timers > window / 2 {
-            true => 0,
-            false => room.min(window - backlog.ready_timers),
+        let has_enough_ready = backlog.ready_timers > window / 2;
+        if is_full || has_enough_ready {
+            return 0;
         }
+
+        let room = limit.saturating_sub(backlog.timers - backlog.parked_timers);
+        room.min(window - backlog.ready_timers)
     }
 
     /// Returns the number of messages and due timers.
     pub(crate) fn len(&self) -> usize {
-        self.backlogs.iter().map(|it| it.messages + it.timers).sum()
+        let backlogs = self.backlogs.iter();
+        backlogs
+            .map(|backlog| backlog.messages + backlog.timers)
+            .sum()
     }
 
     /// Returns the first message of each channel and whether it is parked, in no particular order.
     pub(crate) fn heads(&self) -> impl Iterator<Item = (&Route, &Pending, bool)> {
-        let channels = self.channels.iter();
-        channels.filter_map(|(route, it)| Some((&**route, it.queue.front()?, it.is_parked)))
+        self.channels.iter().filter_map(|(route, channel)| {
+            let first = channel.queue.front()?;
+            Some((&**route, first, channel.is_parked))
+        })
     }
 
     /// Returns whether the sender must be woken, once for each time that work has arrived.
@@ -427,30 +472,36 @@ impl MessageDispatcher {
 
     /// Returns the next batch to send. Each must be passed to [`complete`](Self::complete).
     pub(crate) fn poll(&mut self, now: Duration) -> Option<DeliveryBatch> {
-        while let Some(due) = self.delayed.first_entry().filter(|it| it.key().0 <= now) {
+        while let Some(due) = self.delayed.first_entry().filter(|due| due.key().0 <= now) {
             let ready = due.remove();
             self.make_ready(ready);
         }
+
         loop {
             let limit = self.config.max_concurrent_recipients;
-            let mut open = self.lanes.values_mut().filter(|it| it.in_flight < limit);
+            let lanes = self.lanes.values_mut();
+            let mut open = lanes.filter(|lane| lane.in_flight < limit);
             let ((time, _), ready) = open.find_map(|lane| lane.ready.pop_first())?;
             self.virtual_time = self.virtual_time.max(time);
+
             let id = match ready {
                 Ready::Link(id) => id,
                 Ready::Channel(turn) => {
                     let to = turn.route.to.clone();
                     let path = turn.path;
                     self.backlogs[path.to].ready_timers -= usize::from(turn.route.timer.is_some());
+
                     let id = LinkId { to, path };
                     let link = self.links.entry(id.clone()).or_default();
                     link.waiting.push_back(turn);
-                    if std::mem::replace(&mut link.is_busy, true) {
+                    if link.is_busy {
                         continue;
                     }
+                    link.is_busy = true;
                     id
                 }
             };
+
             let channels = self.take_waiting(&id);
             if channels.is_empty() {
                 self.links.remove(&id);
@@ -469,25 +520,31 @@ impl MessageDispatcher {
         let Some(link) = self.links.get_mut(id) else {
             return batch;
         };
+
         let share = (room / link.waiting.len().max(1)).max(1);
         while room > 0
             && size < BATCH_SIZE
             && let Some(turn) = link.waiting.pop_front()
         {
+            // A turn stays behind when its channel is removed or gets a new ticket.
             let channel = self.channels.get(&turn.route);
-            let Some(channel) = channel.filter(|it| it.ticket == turn.ticket) else {
+            let Some(channel) = channel.filter(|channel| channel.ticket == turn.ticket) else {
                 continue;
             };
-            let fits = |it: &&Pending| {
-                let has_room = size < BATCH_SIZE;
-                size += it.size;
-                has_room
-            };
-            let messages = channel.queue.iter().take(share).take_while(fits);
-            let messages: Vec<_> = messages.cloned().collect();
+
+            let mut messages = Vec::new();
+            for message in channel.queue.iter().take(share) {
+                if size >= BATCH_SIZE {
+                    break;
+                }
+                size += message.size;
+                messages.push(message.clone());
+            }
+
             room -= messages.len();
             batch.push((turn, messages));
         }
+
         batch
     }
 
@@ -504,20 +561,20 @@ impl MessageDispatcher {
         for (receipt, (turn, sent)) in receipts.into_iter().flatten().zip(&mut channels) {
             self.settle(now, turn, sent, receipt, &mut settlements);
         }
+
         self.backlogs[batch.link.path.to].is_unavailable = is_unavailable;
         self.lane(&batch.link.to, batch.link.path).in_flight -= 1;
+
+        // The channels without a receipt return to the front of the link, in the same order.
         let link = self.links.entry(batch.link.clone()).or_default();
-        channels
-            .rev()
-            .for_each(|(turn, _)| link.waiting.push_front(turn));
+        for (turn, _) in channels.rev() {
+            link.waiting.push_front(turn);
+        }
+
         if is_unavailable {
             link.outages = link.outages.saturating_add(1);
-            let delay = retry_delay(
-                &UNAVAILABLE_BACKOFF,
-                link.outages,
-                Duration::ZERO,
-                self.jitter.next_u64(),
-            );
+            let random = self.jitter.next_u64();
+            let delay = retry_delay(&UNAVAILABLE_BACKOFF, link.outages, Duration::ZERO, random);
             self.delay(now.saturating_add(delay), Ready::Link(batch.link));
         } else if link.waiting.is_empty() {
             self.links.remove(&batch.link);
@@ -525,6 +582,7 @@ impl MessageDispatcher {
             link.outages = 0;
             self.make_ready(Ready::Link(batch.link));
         }
+
         settlements
     }
 
@@ -541,38 +599,36 @@ impl MessageDispatcher {
         Receipt { handled, refusal }: Receipt,
         settlements: &mut Vec<Settlement>,
     ) {
-        if (self.channels.get(&turn.route)).is_none_or(|it| it.ticket != turn.ticket) {
+        // The channel may have been removed or replaced while its batch was in flight.
+        let channel = self.channels.get(&turn.route);
+        if channel.is_none_or(|channel| channel.ticket != turn.ticket) {
             return;
         }
+
         for _ in 0..handled.min(sent.len()) {
-            let position = self.remove_first(&turn.route);
-            settlements
-                .extend(position.map(|it| Settlement::Delivered(Arc::clone(&turn.route), it)));
+            if let Some(position) = self.remove_first(&turn.route) {
+                settlements.push(Settlement::Delivered(Arc::clone(&turn.route), position));
+            }
         }
+
         let Some(channel) = self.channels.get_mut(&turn.route) else {
             return;
         };
         let refusal = match refusal {
             Some(Refusal::Overloaded(error)) if turn.route.timer.is_none() => {
-                channel.overloads += 1;
-                Some(match channel.overloads % OVERLOADS_PER_FAILURE {
-                    0 => Refusal::Failed(error),
-                    _ => Refusal::Overloaded(error),
-                })
+                Some(channel.count_overload(error))
             }
             refusal => refusal,
         };
-        let delay = match (refusal, sent.into_iter().nth(handled)) {
+
+        match (refusal, sent.into_iter().nth(handled)) {
             (Some(Refusal::Failed(error)), Some(message)) => {
                 channel.failures += 1;
                 channel.is_parked = channel.failures >= self.config.max_attempts;
+
                 let random = self.jitter.next_u64();
-                let delay = retry_delay(
-                    &self.config.backoff,
-                    channel.failures,
-                    Duration::ZERO,
-                    random,
-                );
+                let backoff = &self.config.backoff;
+                let delay = retry_delay(backoff, channel.failures, Duration::ZERO, random);
                 settlements.push(Settlement::Failed {
                     route: Arc::clone(&turn.route),
                     message,
@@ -581,27 +637,29 @@ impl MessageDispatcher {
                     is_parked: channel.is_parked,
                     delay,
                 });
+
                 if channel.is_parked {
                     let backlog = &mut self.backlogs[turn.path.to];
                     match turn.route.timer {
                         Some(_) => backlog.parked_timers += 1,
                         None => backlog.parked_messages += channel.queue.len(),
                     }
-                    return;
+                } else {
+                    self.delay(now.saturating_add(delay), Ready::Channel(turn));
                 }
-                delay
             }
             (Some(Refusal::Conflict), Some(message)) => {
                 self.remove_first(&turn.route);
                 settlements.push(Settlement::Duplicate(Arc::clone(&turn.route), message));
-                return self.make_ready(Ready::Channel(turn));
+                self.make_ready(Ready::Channel(turn));
             }
             (Some(_), _) => {
-                retry_delay(&OVERLOAD_BACKOFF, 1, Duration::ZERO, self.jitter.next_u64())
+                let random = self.jitter.next_u64();
+                let delay = retry_delay(&OVERLOAD_BACKOFF, 1, Duration::ZERO, random);
+                self.delay(now.saturating_add(delay), Ready::Channel(turn));
             }
-            (None, _) => return self.make_ready(Ready::Channel(turn)),
-        };
-        self.delay(now.saturating_add(delay), Ready::Channel(turn));
+            (None, _) => self.make_ready(Ready::Channel(turn)),
+        }
     }
 
     fn delay(&mut self, until: Duration, ready: Ready) {
@@ -612,11 +670,14 @@ impl MessageDispatcher {
     fn make_ready(&mut self, ready: Ready) {
         let mut time = self.virtual_time + 1;
         let number = self.next_number();
+
         let (to, path) = match &ready {
             Ready::Link(id) => (&id.to, id.path),
             Ready::Channel(Turn { route, path, .. }) => {
                 let backlog = &mut self.backlogs[path.to];
                 backlog.ready_timers += usize::from(route.timer.is_some());
+
+                // Each turn of a sender comes after its last one, so a busy sender falls behind.
                 if let Some(sender) = backlog.senders.get_mut(&route.sender) {
                     time = time.max(sender.virtual_time + 1);
                     sender.virtual_time = time;
@@ -624,6 +685,7 @@ impl MessageDispatcher {
                 (&route.to, *path)
             }
         };
+
         self.lane(to, path).ready.insert((time, number), ready);
     }
 

@@ -42,16 +42,20 @@ struct ShardQueue {
 impl ShardQueue {
     fn mark_unread(&mut self, span: UnreadSpan) {
         let spans = &mut self.unread;
-        spans.insert(spans.partition_point(|it| it.first < span.first), span);
+        let index = spans.partition_point(|other| other.first < span.first);
+        spans.insert(index, span);
+
+        // Joins the spans that touch, and then the closest ones while there are too many.
         loop {
-            let gaps = spans
-                .windows(2)
-                .map(|it| it[1].first.due.saturating_sub(it[0].last_due));
-            let closest = gaps.zip(0..).min();
-            let Some((_, index)) = closest.filter(|(gap, _)| *gap == 0 || spans.len() > MAX_SPANS)
-            else {
+            let pairs = spans.windows(2);
+            let gaps = pairs.map(|pair| pair[1].first.due.saturating_sub(pair[0].last_due));
+            let Some((gap, index)) = gaps.zip(0..).min() else {
                 return;
             };
+            if gap > 0 && spans.len() <= MAX_SPANS {
+                return;
+            }
+
             let next = spans.remove(index + 1);
             spans[index].last_due = spans[index].last_due.max(next.last_due);
         }
@@ -122,7 +126,7 @@ impl ShardQueues {
     /// Returns whether the entry at `position` was parked.
     pub(crate) fn unpark(&mut self, shard: u32, position: Position) -> bool {
         let queue = self.shards.get_mut(&shard);
-        queue.is_some_and(|it| it.parked.remove(&position))
+        queue.is_some_and(|queue| queue.parked.remove(&position))
     }
 
     /// Sets or removes the retry of the entry at `position`, and returns whether it had one.
@@ -132,12 +136,15 @@ impl ShardQueues {
         position: Position,
         retry: Option<StoredRetry>,
     ) -> bool {
-        self.shards
-            .get_mut(&shard)
-            .is_some_and(|queue| match retry {
-                Some(retry) => queue.retries.insert(position, retry).is_some(),
-                None => queue.retries.remove(&position).is_some(),
-            })
+        let Some(queue) = self.shards.get_mut(&shard) else {
+            return false;
+        };
+
+        let previous = match retry {
+            Some(retry) => queue.retries.insert(position, retry),
+            None => queue.retries.remove(&position),
+        };
+        previous.is_some()
     }
 
     pub(crate) fn retry(&self, shard: u32, position: Position) -> Option<StoredRetry> {
@@ -146,11 +153,11 @@ impl ShardQueues {
 
     pub(crate) fn is_parked(&self, shard: u32, position: Position) -> bool {
         let queue = self.shards.get(&shard);
-        queue.is_some_and(|it| it.parked.contains(&position))
+        queue.is_some_and(|queue| queue.parked.contains(&position))
     }
 
     pub(crate) fn parked_count(&self) -> usize {
-        self.shards.values().map(|it| it.parked.len()).sum()
+        self.shards.values().map(|queue| queue.parked.len()).sum()
     }
 
     /// Returns the first due time in `shard` that has not been read.
@@ -183,25 +190,30 @@ impl ShardQueues {
     /// [mark](Self::mark_unread) in each of the shards what it has not read.
     pub(crate) fn take_due(&mut self, partition: usize, now: u64, wanted: usize) -> DueTimers {
         let queues = self.shards.values_mut();
-        let queues = queues.filter(|it| it.partition == partition);
+        let queues = queues.filter(|queue| queue.partition == partition);
         let queues = queues.filter_map(|queue| Some((queue.unread.first()?.first, queue)));
         let (mut due, later): (Vec<_>, Vec<_>) = queues.partition(|(next, _)| next.due <= now);
+
         let wake_at = later.iter().map(|(next, _)| next.due).min();
         self.readers[partition] = TimerReader {
             wake_at,
             needs_room: wanted == 0 && !due.is_empty(),
             has_earlier_timer: false,
         };
+
         due.sort_by_key(|(next, _)| *next);
         due.truncate(wanted.div_ceil(MIN_PAGE_LEN));
         let limit = wanted / due.len().max(1);
-        let due = due.into_iter().map(|(first, queue)| {
-            let begun = queue.unread.extract_if(.., |it| it.first.due <= now);
-            let last_due = begun.map(|it| it.last_due).fold(first.due, u64::max);
-            (queue.ownership, UnreadSpan { first, last_due })
-        });
+
+        let mut shards = Vec::with_capacity(due.len());
+        for (first, queue) in due {
+            let begun = queue.unread.extract_if(.., |span| span.first.due <= now);
+            let last_due = begun.map(|span| span.last_due).fold(first.due, u64::max);
+            shards.push((queue.ownership, UnreadSpan { first, last_due }));
+        }
+
         DueTimers {
-            shards: due.collect(),
+            shards,
             limit,
             wake_at,
         }
@@ -220,7 +232,8 @@ impl ShardQueues {
             reader.needs_room = false;
         }
 
-        std::mem::take(&mut reader.has_earlier_timer) || has_room
+        let has_earlier_timer = std::mem::take(&mut reader.has_earlier_timer);
+        has_earlier_timer || has_room
     }
 
     /// Returns the ownership of each shard, in the order of their numbers.

@@ -119,6 +119,7 @@ impl Channel {
         if receipt.handled > 0 {
             self.failures = 0;
         }
+
         // The jitter can halve each delay.
         match receipt.refusal {
             Some(Refusal::Failed(_)) => {
@@ -181,8 +182,9 @@ impl Run {
     fn pick(&mut self, is_wanted: impl Fn(&Channel) -> bool) -> Option<usize> {
         let indexes = 0..self.channels.len();
         let indexes: Vec<_> = indexes
-            .filter(|it| is_wanted(&self.channels[*it]))
+            .filter(|index| is_wanted(&self.channels[*index]))
             .collect();
+
         let choice = self.rng.random_below(indexes.len() as u64);
         indexes.get(choice as usize).copied()
     }
@@ -190,8 +192,10 @@ impl Run {
     fn insert(&mut self, route: &Route, position: Position, is_parked: bool) {
         let message = pending(position);
         self.dispatcher.insert(route.clone(), message, is_parked);
+
         let id = self.next_id();
-        match self.channels.iter().position(|it| it.route == *route) {
+        let mut channels = self.channels.iter();
+        match channels.position(|channel| channel.route == *route) {
             Some(_) if position.is_timer() => {}
             Some(index) => self.channels[index].queue.push_back(position),
             None => self.channels.push(Channel {
@@ -227,7 +231,7 @@ impl Run {
     }
 
     fn cancel_timer(&mut self) {
-        if let Some(index) = self.pick(|it| it.route.timer.is_some()) {
+        if let Some(index) = self.pick(|channel| channel.route.timer.is_some()) {
             let route = self.channels.remove(index).route;
             assert_eq!(self.dispatcher.remove_first(&route), route.timer);
             self.coverage.add("cancelled timer", 1);
@@ -235,32 +239,37 @@ impl Run {
     }
 
     fn unpark(&mut self) {
-        let Some(index) = self.pick(|it| it.is_parked) else {
+        let Some(index) = self.pick(|channel| channel.is_parked) else {
             return;
         };
+
         let choices = [
             Continuation::Retry,
             Continuation::Empty,
             Continuation::Remove,
         ];
         let continuation = choices[self.rng.random_below(3) as usize];
+
         let channel = &mut self.channels[index];
         self.dispatcher.unpark(channel.route.clone(), continuation);
+
         channel.is_parked = false;
         channel.failures = 0;
         if continuation == Continuation::Remove {
             channel.queue.pop_front();
         }
-        self.channels.retain(|it| !it.queue.is_empty());
+        self.channels.retain(|channel| !channel.queue.is_empty());
+
         self.coverage.add("unparked", 1);
     }
 
     /// Loses a shard, and loads it again while its batches are still on their way.
     fn reload(&mut self) {
         let shard = self.rng.random_below(u64::from(SHARDS)) as u32;
-        self.dispatcher.remove_shards(|it| it == shard);
-        let lost = self.channels.extract_if(.., |it| it.route.shard == shard);
-        let lost: Vec<_> = lost.collect();
+        self.dispatcher.remove_shards(|lost| lost == shard);
+
+        let is_lost = |channel: &mut Channel| channel.route.shard == shard;
+        let lost: Vec<_> = self.channels.extract_if(.., is_lost).collect();
         for channel in lost {
             for (index, position) in channel.queue.iter().enumerate() {
                 self.insert(&channel.route, *position, channel.is_parked && index == 0);
@@ -273,25 +282,36 @@ impl Run {
         while let Some(batch) = self.dispatcher.poll(self.now) {
             let mut ids = Vec::new();
             for (turn, messages) in &batch.channels {
-                let channel = self.channels.iter().find(|it| it.route == *turn.route);
+                let mut channels = self.channels.iter();
+                let channel = channels.find(|channel| channel.route == *turn.route);
                 let channel = channel.expect("only undelivered messages are sent");
                 assert_eq!(channel.route.to, batch.link.to);
                 assert!(!channel.is_parked, "a parked channel must wait");
                 assert!(channel.not_before <= self.now, "a retry must wait");
                 assert!(!ids.contains(&channel.id), "a channel has one turn");
-                let sent: Vec<_> = messages.iter().map(|it| it.position).collect();
+
+                let sent: Vec<_> = messages.iter().map(|message| message.position).collect();
                 let first = channel.queue.iter().copied().take(sent.len().max(1));
                 assert_eq!(sent, first.collect::<Vec<_>>(), "the first messages");
                 ids.push(channel.id);
             }
-            let len: usize = batch.channels.iter().map(|(_, it)| it.len()).sum();
+
+            let len: usize = batch.channels.iter().map(|(_, sent)| sent.len()).sum();
             assert!(len <= MAX_IN_FLIGHT, "a batch has {len} messages");
+
             let from = self.partitions.of_shard(batch.channels[0].0.route.shard);
             let path = [from, self.partitions.of_recipient(&batch.link.to)];
-            let others: Vec<_> = self.flights.iter().filter(|it| it.path == path).collect();
+            let others: Vec<_> = self
+                .flights
+                .iter()
+                .filter(|other| other.path == path)
+                .collect();
             assert!(others.len() < MAX_RECIPIENTS, "too many recipients");
-            let is_busy = others.iter().any(|it| it.batch.link.to == batch.link.to);
+            let is_busy = others
+                .iter()
+                .any(|other| other.batch.link.to == batch.link.to);
             assert!(!is_busy, "a recipient gets one batch at a time");
+
             self.coverage.add("shared batch", u64::from(ids.len() > 1));
             self.flights.push(Flight { batch, ids, path });
         }
@@ -313,14 +333,17 @@ impl Run {
         if self.flights.is_empty() {
             return;
         }
+
         let index = self.rng.random_below(self.flights.len() as u64);
         let flight = self.flights.remove(index as usize);
+
         let channels = flight.batch.channels.iter();
         let receipts = channels.map(|(_, sent)| self.random_receipt(sent.len()));
         let mut receipts: Vec<_> = receipts.collect();
         if self.rng.random_bool(0.1) {
             receipts.pop();
         }
+
         let is_available = self.rng.random_bool(0.85);
         self.complete(flight, is_available.then_some(receipts));
     }
@@ -328,17 +351,19 @@ impl Run {
     fn complete(&mut self, flight: Flight, receipts: Option<Vec<Receipt>>) {
         let mut expected = Vec::new();
         for (index, id) in flight.ids.iter().enumerate() {
-            let Some(channel) = self.channels.iter_mut().find(|it| it.id == *id) else {
+            let channel = self.channels.iter_mut().find(|channel| channel.id == *id);
+            let Some(channel) = channel else {
                 self.coverage.add("obsolete receipt", 1);
                 continue;
             };
-            match receipts.as_ref().map(|it| it.get(index)) {
+            match receipts.as_ref().map(|receipts| receipts.get(index)) {
                 Some(Some(receipt)) => channel.settle(self.now, receipt, &mut expected),
                 Some(None) => self.coverage.add("missing receipt", 1),
                 None => channel.not_before = self.now + ms(4),
             }
         }
-        self.channels.retain(|it| !it.queue.is_empty());
+        self.channels.retain(|channel| !channel.queue.is_empty());
+
         let settlements = self.dispatcher.complete(self.now, flight.batch, receipts);
         let outcomes: Vec<_> = settlements.into_iter().map(Outcome::from).collect();
         assert_eq!(outcomes, expected);
@@ -346,33 +371,39 @@ impl Run {
 
     /// Returns the number of messages and timers in the channels that `is_counted` selects.
     fn count(&self, is_counted: impl Fn(&Channel) -> bool) -> usize {
-        let channels = self.channels.iter().filter(|it| is_counted(it));
-        channels.map(|it| it.queue.len()).sum()
+        let channels = self.channels.iter().filter(|channel| is_counted(channel));
+        channels.map(|channel| channel.queue.len()).sum()
     }
 
     /// Checks the counters of the dispatcher, by the limits that apply to a random route.
     fn check_limits(&mut self) {
         assert_eq!(self.dispatcher.len(), self.count(|_| true));
+
         let route = self.random_route();
-        let of_sender = self.count(|it| it.route.sender == route.sender);
+        let of_sender = self.count(|channel| channel.route.sender == route.sender);
         assert_eq!(self.dispatcher.has_sender(&route.sender), of_sender > 0);
 
         let partition = self.partitions.of_recipient(&route.to);
-        let is_message = |it: &Channel| it.partition == partition && it.route.timer.is_none();
-        let is_parked = self.count(|it| it.route == route && it.is_parked) > 0;
-        let alike = self.count(|it| is_message(it) && it.is_parked == is_parked);
-        let parked = self.count(|it| is_message(it) && it.is_parked);
-        let of_sender = self.count(|it| is_message(it) && it.route.sender == route.sender);
-        let of_channel = self.count(|it| it.route == route);
+        let is_message =
+            |channel: &Channel| channel.partition == partition && channel.route.timer.is_none();
+        let is_parked = self.count(|channel| channel.route == route && channel.is_parked) > 0;
+        let alike = self.count(|channel| is_message(channel) && channel.is_parked == is_parked);
+        let parked = self.count(|channel| is_message(channel) && channel.is_parked);
+        let of_sender =
+            self.count(|channel| is_message(channel) && channel.route.sender == route.sender);
+        let of_channel = self.count(|channel| channel.route == route);
+
         let limit = self.max_backlog;
         let has_share = of_sender < limit.div_ceil(10) && of_channel < limit.div_ceil(20);
         let has_room = has_share && alike < limit && parked < 4 * limit;
         assert_eq!(self.dispatcher.has_room(&route, 1), has_room);
+
         self.coverage.add("full share", u64::from(!has_share));
         let is_full = has_share && !has_room;
         self.coverage.add("full backlog", u64::from(is_full));
 
-        let timers = self.count(|it| it.partition == partition && !is_message(it) && !it.is_parked);
+        let is_timer = |channel: &Channel| channel.partition == partition && !is_message(channel);
+        let timers = self.count(|channel| is_timer(channel) && !channel.is_parked);
         let room = limit.saturating_sub(timers).min(2 * MAX_RECIPIENTS);
         assert!(self.dispatcher.timers_wanted(partition) <= room);
     }
@@ -387,6 +418,7 @@ impl Run {
             30..50 => self.now += ms(self.rng.random_below(40)),
             _ => self.answer(),
         }
+
         if self.rng.random_bool(0.7) {
             self.send();
         }
@@ -399,15 +431,18 @@ impl Run {
             self.unpark();
             self.now += ms(100);
             self.send();
+
             let is_waiting = self.dispatcher.poll_timeout().is_some();
             if self.channels.is_empty() && self.flights.is_empty() && !is_waiting {
                 return;
             }
+
             while let Some(flight) = self.flights.pop() {
                 let receipts = accept_all(&flight.batch);
                 self.complete(flight, Some(receipts));
             }
         }
+
         panic!("{} channels are never delivered", self.channels.len());
     }
 }
@@ -417,7 +452,10 @@ fn dispatcher_matches_the_model() {
     let mut coverage = Coverage::default();
     for_seeds(0..40, |seed| {
         let mut run = Run::new(seed);
-        (0..500).for_each(|_| run.step());
+        for _ in 0..500 {
+            run.step();
+        }
+
         run.drain();
         run.check_limits();
         for partition in 0..run.partitions.count() {
@@ -425,9 +463,11 @@ fn dispatcher_matches_the_model() {
         }
         coverage += run.coverage;
     });
-    coverage.require(["shared batch", "missing receipt", "obsolete receipt"].map(|it| (it, 1)));
-    coverage.require(["unparked", "cancelled timer"].map(|it| (it, 1)));
-    coverage.require(["full share", "full backlog"].map(|it| (it, 1)));
+
+    let batches = ["shared batch", "missing receipt", "obsolete receipt"];
+    coverage.require(batches.map(|case| (case, 1)));
+    coverage.require(["unparked", "cancelled timer"].map(|case| (case, 1)));
+    coverage.require(["full share", "full backlog"].map(|case| (case, 1)));
 }
 
 /// Delivers the next batch, and returns whether it has a message of `route`.
@@ -444,16 +484,19 @@ fn quiet_sender_waits_for_at_most_one_batch_of_a_busy_one() {
     for_seeds(0..40, |seed| {
         let mut rng = SeededRng::new(seed);
         let mut dispatcher = MessageDispatcher::new(config(10_000), &Partitions::default(), seed);
+
         // The backlog is for one recipient, or fans out.
         let recipients = 1 + seed % 4 * 10;
         for id in 1..=200 {
             let message = pending(Position::from([0, 1, id]));
             dispatcher.insert(route(0, id % recipients), message, false);
         }
+
         let quiet = route(1, rng.random_below(recipients));
         for _ in 0..rng.random_below(20) {
             deliver_next(&mut dispatcher, &quiet);
         }
+
         dispatcher.insert(quiet.clone(), pending(Position::from([0, 1, 201])), false);
         let is_sent = (0..2).any(|_| deliver_next(&mut dispatcher, &quiet));
         assert!(is_sent, "it must be in one of the next two batches");

@@ -50,15 +50,20 @@ impl Engine {
     pub(crate) fn projection_samples(&self, now: u64, name: &str) -> Option<Vec<Sample>> {
         let shards = self.shards.values();
         let cursors = || {
-            shards.clone().filter_map(|it| {
-                let cursor = self.projections.cursor(it.ownership().shard, name)?;
-                Some((cursor, it.feed()))
+            shards.clone().filter_map(|shard| {
+                let cursor = self.projections.cursor(shard.ownership().shard, name)?;
+                Some((cursor, shard.feed()))
             })
         };
-        let behind = cursors().map(|(it, feed)| feed.durable.saturating_sub(it.stored.offset));
-        let since = cursors().filter_map(|(it, _)| it.behind_since).min();
-        let failing = cursors().filter(|(it, _)| it.stored.error.is_some());
-        let paused = cursors().filter(|(it, _)| it.stored.is_paused);
+
+        let behind =
+            cursors().map(|(cursor, feed)| feed.durable.saturating_sub(cursor.stored.offset));
+        let since = cursors()
+            .filter_map(|(cursor, _)| cursor.behind_since)
+            .min();
+        let failing = cursors().filter(|(cursor, _)| cursor.stored.error.is_some());
+        let paused = cursors().filter(|(cursor, _)| cursor.stored.is_paused);
+
         Some(samples! {
             /// The items in this node's shards that the projection has not handled.
             "greenroom_projection_lag" => behind.sum::<u64>(),
@@ -73,24 +78,35 @@ impl Engine {
         })
     }
 
+    /// Returns for how many milliseconds the oldest message or due timer that is not parked has
+    /// waited at the wall time `now`.
+    fn backlog_age(&self, now: u64) -> u64 {
+        let heads = self.dispatcher.heads();
+        let waiting = heads.filter(|(_, _, is_parked)| !is_parked);
+        let waiting = waiting.map(|(_, first, _)| first.since);
+
+        let numbers = self.shards.values().map(|shard| shard.ownership().shard);
+        let unread = numbers.filter_map(|shard| self.queues.next_due(shard));
+
+        let oldest = waiting.chain(unread).min();
+        now.saturating_sub(oldest.unwrap_or(now))
+    }
+
     pub(crate) fn samples(&self, Now { uptime, wall: now }: Now) -> Vec<Sample> {
-        let waiting = self
-            .dispatcher
-            .heads()
-            .filter(|(_, _, is_parked)| !is_parked);
-        let numbers = || self.shards.values().map(|it| it.ownership().shard);
-        let unread = numbers().filter_map(|shard| self.queues.next_due(shard));
-        let oldest = waiting.map(|(_, it, _)| it.since).chain(unread).min();
-        let age = now.saturating_sub(oldest.unwrap_or(now));
-        let unwritten = self.shards.unwritten_size();
-        let ages =
-            (0..self.settings.partitions.count()).map(|it| self.shards.unwritten_age(it, uptime));
+        let age = self.backlog_age(now);
         let parked = self.queues.parked_count();
-        let cursors = numbers().flat_map(|shard| self.projections.cursors(shard));
+
+        let unwritten = self.shards.unwritten_size();
+        let partitions = 0..self.settings.partitions.count();
+        let ages = partitions.map(|partition| self.shards.unwritten_age(partition, uptime));
+
+        let numbers = self.shards.values().map(|shard| shard.ownership().shard);
+        let cursors = numbers.flat_map(|shard| self.projections.cursors(shard));
         let names = cursors.map(|(name, _)| name);
         let absent: BTreeSet<_> = names
             .filter(|name| !self.projections.is_running(name))
             .collect();
+
         let mut samples = samples! {
             /// Undelivered messages and due timers in memory, including parked ones.
             "greenroom_entity_backlog" => self.dispatcher.len(),
@@ -122,18 +138,21 @@ impl Engine {
             /// Failed attempts to handle a message or a timer.
             "greenroom_entity_delivery_failures_total" => self.counters.failures,
         };
+
         for (handler, count) in &self.counters.timeouts {
             let timeouts = samples! {
                 /// Handlers that were cancelled at `call_timeout` or `attempt_timeout`.
                 "greenroom_entity_handler_timeouts_total" => *count,
             };
             let label = || Some(("handler".into(), (*handler).into()));
-            samples.extend(timeouts.into_iter().map(|it| Sample {
+            samples.extend(timeouts.into_iter().map(|sample| Sample {
                 label: label(),
-                ..it
+                ..sample
             }));
         }
-        samples.extend(self.tasks.kinds().flat_map(|it| task_samples(it, now)));
+
+        let kinds = self.tasks.kinds();
+        samples.extend(kinds.flat_map(|queue| task_samples(queue, now)));
         samples
     }
 }
@@ -156,10 +175,11 @@ fn task_samples(queue: &KindQueue, now: u64) -> impl Iterator<Item = Sample> {
         /// Tasks that were refused, exhausted or cancelled.
         "greenroom_entity_tasks_unsuccessful_total" => queue.counters.unsuccessful,
     };
+
     let label = || Some(("task".into(), queue.kind.name.into()));
-    samples.into_iter().map(move |it| Sample {
+    samples.into_iter().map(move |sample| Sample {
         label: label(),
-        ..it
+        ..sample
     })
 }
 

@@ -112,6 +112,7 @@ impl Commit {
         {
             self.put(mark, Vec::new());
         }
+
         if !position.is_timer() {
             self.messages.extend(dispatchable(shard, position, entry));
         }
@@ -159,6 +160,7 @@ impl Commit {
             // Enough for the entries of a typical command.
             self.appended.reserve(128);
         }
+
         encode_into(entry, &mut self.appended);
         self.size += self.appended.len() - before;
     }
@@ -177,11 +179,14 @@ impl Commit {
         };
         let remaining = Duration::from_millis(remaining);
         self.call = Some(ResendableCall { id, remaining });
+
         if reply.len() <= MAX_APPENDED_REPLY {
-            return self.add_to_tail(&entry);
+            self.add_to_tail(&entry);
+        } else {
+            let record = encode(&entry);
+            self.size += CHANGE_OVERHEAD + ShardKey::Replies(0).encode().len() + record.len();
+            self.large_reply = Some(record);
         }
-        let record = self.large_reply.insert(encode(&entry));
-        self.size += CHANGE_OVERHEAD + ShardKey::Replies(0).encode().len() + record.len();
     }
 
     pub(crate) fn schedule_trim(&mut self, trim: Trim) {

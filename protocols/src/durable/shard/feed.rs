@@ -84,8 +84,11 @@ impl Feed {
         if decode(head) != Ok(FORMAT) {
             return Err(Refusal::failed(UNKNOWN_FORMAT));
         }
+
         let head: StoredHead = decode(head)?;
-        let end = head.rows_end + feed_entries(tail, 0).map(|(_, it)| it.len()).sum::<u64>();
+        let in_tail: u64 = feed_entries(tail, 0).map(|(_, entry)| entry.len()).sum();
+        let end = head.rows_end + in_tail;
+
         Ok(Self {
             start: head.feed_start,
             durable: end,
@@ -123,9 +126,11 @@ impl Feed {
     /// Returns the head, if it must be stored.
     pub(crate) fn take_head(&mut self) -> Option<StoredHead> {
         let current = (self.start, self.rows_end);
-        if self.stored.replace(current) == Some(current) {
+        let previous = self.stored.replace(current);
+        if previous == Some(current) {
             return None;
         }
+
         Some(StoredHead {
             format: FORMAT,
             feed_start: self.start,
@@ -142,28 +147,38 @@ pub(crate) fn items_at<'a>(
     offsets: &Range<u64>,
     entries: impl Iterator<Item = (u64, FeedEntry<'a>)>,
 ) -> Vec<Item> {
+    let entries = entries.skip_while(|(offset, entry)| offset + entry.len() <= offsets.start);
+
     let mut items = Vec::new();
-    for (offset, entry) in entries.skip_while(|(offset, it)| offset + it.len() <= offsets.start) {
+    for (offset, entry) in entries {
         let next = offsets.start + items.len() as u64;
         if offset > next || next == offsets.end {
             break;
         }
+
         let entity = Arc::<str>::from(entry.entity);
-        let provenance = Some(entry.provenance).filter(|it| !it.is_empty());
+        let provenance = Some(entry.provenance).filter(|bytes| !bytes.is_empty());
         let Ok(provenance) = provenance.map(decode::<Provenance>).transpose() else {
             break;
         };
+
+        // The first and the last entry can reach beyond `offsets`.
+        let indexes = next - offset..entry.len().min(offsets.end - offset);
         let item = |index| Item {
-            provenance: provenance.as_ref().map(|it| Box::new(it.after(index))),
+            provenance: provenance
+                .as_ref()
+                .map(|first| Box::new(first.after(index))),
             entity: Arc::clone(&entity),
             number: entry.first + index,
             time: entry.time,
-            content: match index < entry.events {
-                true => Content::Absent,
-                false => Content::Deletion,
+            content: if index < entry.events {
+                Content::Absent
+            } else {
+                Content::Deletion
             },
         };
-        items.extend((next - offset..entry.len().min(offsets.end - offset)).map(item));
+        items.extend(indexes.map(item));
     }
+
     items
 }

@@ -41,22 +41,20 @@ pub(crate) fn dispatchable(
     else {
         return None;
     };
-    let timer = position.is_timer().then_some(position);
+
     let pending = Pending {
         position,
         since,
         size: body.size() + sender.len(),
         body: Some(body),
     };
-    Some((
-        Route {
-            shard,
-            sender,
-            to,
-            timer,
-        },
-        pending,
-    ))
+    let route = Route {
+        shard,
+        sender,
+        to,
+        timer: position.is_timer().then_some(position),
+    };
+    Some((route, pending))
 }
 
 pub(crate) fn is_projection(sender: &str) -> bool {
@@ -66,5 +64,6 @@ pub(crate) fn is_projection(sender: &str) -> bool {
 /// Returns the name of the projection for which the key `sender` stands.
 pub(crate) fn projection_of(sender: &str) -> Option<&str> {
     let numbered = sender.strip_prefix(PROJECTION_KEY_PREFIX)?;
-    Some(numbered.rsplit_once('.')?.0)
+    let (name, _number) = numbered.rsplit_once('.')?;
+    Some(name)
 }

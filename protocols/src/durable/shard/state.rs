@@ -192,7 +192,8 @@ impl Shard {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.batches.iter().map(|it| it.size).sum::<usize>() >= MAX_UNWRITTEN_SIZE
+        let unwritten_size: usize = self.batches.iter().map(|batch| batch.size).sum();
+        unwritten_size >= MAX_UNWRITTEN_SIZE
     }
 
     /// Returns whether any write is not acknowledged yet.
@@ -271,10 +272,15 @@ impl Shard {
 
     /// Returns the index of the batch that can be sent now.
     pub(super) fn next_batch(&self, can_pipeline: bool) -> Option<usize> {
-        let mut progress = self.batches.iter().map(|it| it.progress).enumerate();
-        match progress
-            .find(|(_, it)| !matches!(it, WriteProgress::Sent | WriteProgress::Pipelined))?
-        {
+        let is_in_flight = |batch: &WriteBatch| {
+            matches!(
+                batch.progress,
+                WriteProgress::Sent | WriteProgress::Pipelined
+            )
+        };
+        let index = self.batches.iter().position(|batch| !is_in_flight(batch))?;
+
+        match (index, self.batches[index].progress) {
             (0, WriteProgress::Open | WriteProgress::Deferred) => Some(0),
             (index, WriteProgress::Open) if can_pipeline => Some(index),
             _ => None,
@@ -312,18 +318,20 @@ impl Shard {
         now: Duration,
     ) -> usize {
         if let Some(call) = commit.call {
-            let mut record = self.tail.number();
-            if let Some(reply) = commit.large_reply.take() {
-                record = self.tail.add_record();
-                commit
-                    .changes
-                    .push((ShardKey::Replies(record).encode(), Some(reply)));
-            }
+            let record = if let Some(reply) = commit.large_reply.take() {
+                let record = self.tail.add_record();
+                let key = ShardKey::Replies(record).encode();
+                commit.changes.push((key, Some(reply)));
+                record
+            } else {
+                self.tail.number()
+            };
             self.remember_reply(call, record, now);
         }
+
         let mut growth = commit.size;
-        let fits = |it: &WriteBatch| {
-            it.progress == WriteProgress::Open && it.size + commit.size <= max_size
+        let fits = |batch: &WriteBatch| {
+            batch.progress == WriteProgress::Open && batch.size + commit.size <= max_size
         };
         if !self.batches.back().is_some_and(fits) {
             growth += WRITE_OVERHEAD;
@@ -331,6 +339,8 @@ impl Shard {
         }
         let batch = self.batches.back_mut().expect("a batch was just added");
         let write = Arc::make_mut(&mut batch.write);
+
+        // A deletion also covers what earlier commits have added to this write.
         for keys in commit.deleted_ranges {
             let earlier = write.changes.extract_if(keys.clone(), |_, _| true);
             earlier.for_each(drop);
@@ -340,17 +350,19 @@ impl Shard {
         if commit.changes.iter().any(|(key, _)| key == TAIL) {
             write.appended.clear();
         }
+
         self.tail.append(&commit.appended, now);
         write.changes.extend(commit.changes);
         concat(&mut write.inserts, commit.inserts);
         concat(&mut write.appended, commit.appended);
+
         self.feed.end += commit.feed_len;
         batch.feed_end = self.feed.end;
         if let Some(head) = self.feed.take_head() {
-            write
-                .changes
-                .insert(ShardKey::Head.encode(), Some(encode(&head)));
+            let key = ShardKey::Head.encode();
+            write.changes.insert(key, Some(encode(&head)));
         }
+
         batch.size += growth;
         concat(&mut batch.messages, commit.messages);
         concat(&mut batch.timers, commit.timers);
@@ -370,30 +382,43 @@ impl Shard {
     /// The calls of a session are ordered by its deadlines, so none is live before one that has
     /// timed out.
     pub(super) fn expire_calls(&mut self, now: Duration, sessions: &mut Sessions) -> Vec<Commit> {
-        let (mut deletions, mut next) = (Vec::new(), Some(CallId::from([0; 3])));
+        let start_of = |session: u64| CallId::from([session, 0, 0]);
+
+        let mut deletions = Vec::new();
+        let mut next = Some(start_of(0));
         while let Some((&id, call)) = next.and_then(|next| self.calls.range(next..).next()) {
             let session = sessions.entry(id.session).or_default();
             if call.expires_at <= now {
                 session.finished.deadline = session.finished.deadline.max(id.deadline);
                 session.idle_since = None;
             } else if id.number >= session.finished.below {
-                next = id.session.checked_add(1).map(|it| CallId::from([it, 0, 0]));
+                // The call is live, so the search continues with the next session.
+                next = id.session.checked_add(1).map(start_of);
                 continue;
             }
-            if let Some(record) = call.record.filter(|it| self.tail.release(*it)) {
-                let mut commit = Commit::default();
-                commit.delete(ShardKey::Replies(record).encode());
-                deletions.push(commit);
+
+            if let Some(record) = call.record {
+                let is_unused = self.tail.release(record);
+                if is_unused {
+                    let mut commit = Commit::default();
+                    commit.delete(ShardKey::Replies(record).encode());
+                    deletions.push(commit);
+                }
             }
             self.calls.remove(&id);
         }
+
         deletions
     }
 
     /// Returns the commit of a checkpoint, which must be the next one.
     pub(super) fn checkpoint(&mut self, position: impl FnOnce(u64) -> Position) -> Commit {
         let number = Some(self.tail.number());
-        let is_needed = |id| self.calls.get(&id).is_some_and(|it| it.record == number);
+        let is_needed = |id| {
+            let call = self.calls.get(&id);
+            call.is_some_and(|call| call.record == number)
+        };
+
         self.feed.rows_end = self.feed.end;
         self.tail.checkpoint(self.feed.end, is_needed, position)
     }
@@ -441,8 +466,9 @@ impl Shard {
 
 /// Adds `more` to `list`. Most writes have one commit, whose allocation is then reused.
 fn concat<T>(list: &mut Vec<T>, mut more: Vec<T>) {
-    match list.is_empty() {
-        true => *list = more,
-        false => list.append(&mut more),
+    if list.is_empty() {
+        *list = more;
+    } else {
+        list.append(&mut more);
     }
 }

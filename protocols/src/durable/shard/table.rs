@@ -1,7 +1,7 @@
 //! [`ShardTable`]: the shards of one entity type that this node owns. It does no I/O.
 
 use std::collections::{BTreeMap, VecDeque, btree_map};
-use std::mem::{replace, take};
+use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -178,11 +178,13 @@ impl ShardTable {
 
     /// Returns the claims for up to `limit` shards of `partition` that are not open yet.
     pub(crate) fn claims(&self, partition: usize, limit: usize) -> Vec<(u32, Owner)> {
-        let is_closed = |it: &&Shard| it.partition == partition && !it.is_open;
+        let is_closed = |shard: &&Shard| shard.partition == partition && !shard.is_open;
         let mut closed: Vec<_> = self.shards.values().filter(is_closed).collect();
+
         // Shards that cannot be opened must not keep the others from their first attempt.
         closed.sort_by_key(|shard| shard.error.is_some());
-        let claim = |it: &Shard| (it.ownership.shard, it.ownership.owner);
+
+        let claim = |shard: &Shard| (shard.ownership.shard, shard.ownership.owner);
         closed.into_iter().take(limit).map(claim).collect()
     }
 
@@ -222,25 +224,31 @@ impl ShardTable {
     pub(crate) fn try_enter(&self, shard: u32, epoch: u64) -> Option<Result<Ownership, Refusal>> {
         let shard = self.shards.get(&shard);
         let shard = shard.filter(|shard| shard.ownership.owner.epoch == epoch)?;
-        let error = match shard.is_open {
-            true if shard.is_full() => shard.error.clone(),
-            true if !self.partitions[shard.partition].is_full() => {
-                return Some(Ok(shard.ownership));
-            }
-            true => self.partitions[shard.partition].outage.clone(),
-            false => shard.error.clone(),
+        let partition = &self.partitions[shard.partition];
+
+        // A request that cannot enter waits, unless the store has reported an error.
+        let error = if !shard.is_open || shard.is_full() {
+            shard.error.clone()
+        } else if partition.is_full() {
+            partition.outage.clone()
+        } else {
+            return Some(Ok(shard.ownership));
         };
         error.map(|error| Err(Refusal::Unavailable(error)))
     }
 
     /// Forgets the shards that `is_lost` selects.
     pub(crate) fn remove(&mut self, is_lost: impl Fn(&Shard) -> bool) -> Removed {
-        let lost: BTreeMap<_, _> = self.shards.extract_if(.., |_, it| is_lost(it)).collect();
+        let lost: BTreeMap<_, _> = self
+            .shards
+            .extract_if(.., |_, shard| is_lost(shard))
+            .collect();
         if !lost.is_empty() {
             for partition in &mut self.partitions {
                 partition.dirty.retain(|shard| !lost.contains_key(shard));
             }
         }
+
         let shards = lost.keys().copied().collect();
         let mut waiters = Vec::new();
         for shard in lost.into_values() {
@@ -253,6 +261,7 @@ impl ShardTable {
                 waiters.extend(batch.waiters);
             }
         }
+
         Removed { shards, waiters }
     }
 }
@@ -270,10 +279,13 @@ impl ShardTable {
     ) -> Result<u64, Refusal> {
         let shard = owned_mut(&mut self.shards, ownership)?;
         let partition = &mut self.partitions[shard.partition];
+
         let could_expire = shard.can_expire();
-        partition.unwritten_size += shard.push(&self.entity_type, commit, max_size, now);
-        partition.add_if_dirty(shard, self.can_pipeline);
+        let growth = shard.push(&self.entity_type, commit, max_size, now);
         self.needs_expiry |= !could_expire && shard.can_expire();
+
+        partition.unwritten_size += growth;
+        partition.add_if_dirty(shard, self.can_pipeline);
         Ok(shard.last_sequence())
     }
 
@@ -290,8 +302,10 @@ impl ShardTable {
         for deletion in shard.expire_calls(now, &mut self.sessions) {
             self.push(ownership, deletion, max_size, now)?;
         }
+
         let commit = self.owned_mut(ownership)?.checkpoint(position);
-        self.feed_mut(ownership)?.rows_sequence = self.push(ownership, commit, max_size, now)?;
+        let sequence = self.push(ownership, commit, max_size, now)?;
+        self.feed_mut(ownership)?.rows_sequence = sequence;
         Ok(())
     }
 
@@ -343,15 +357,18 @@ impl ShardTable {
                 if !call.has_room(size, max_size) {
                     return true;
                 }
+
                 batch.progress = match index {
                     0 => WriteProgress::Sent,
                     _ => WriteProgress::Pipelined,
                 };
                 call.push(Arc::clone(&batch.write), size);
             }
+
             shard.is_dirty = false;
             partition.dirty.pop_front();
         }
+
         partition.is_queued = false;
         false
     }
@@ -365,7 +382,7 @@ impl ShardTable {
     /// Takes back a `write` that was not applied, if it was pipelined. Returns whether it was.
     pub(crate) fn defer(&mut self, write: &ShardWrite) -> bool {
         let shard = self.shards.get_mut(&write.shard);
-        if let Some(shard) = shard.filter(|it| it.ownership.owner == write.owner)
+        if let Some(shard) = shard.filter(|shard| shard.ownership.owner == write.owner)
             && let Some(batch) = shard.unacknowledged(AwaitedWrite::Sequence(write.sequence))
             && batch.progress == WriteProgress::Pipelined
         {
@@ -380,7 +397,7 @@ impl ShardTable {
     /// Call it until it returns `None`.
     pub(crate) fn acknowledge(&mut self, write: &ShardWrite) -> Option<Acknowledged> {
         let shard = self.shards.get_mut(&write.shard);
-        let shard = shard.filter(|it| it.ownership.owner == write.owner)?;
+        let shard = shard.filter(|shard| shard.ownership.owner == write.owner)?;
         if let Some(batch) = shard.unacknowledged(AwaitedWrite::Sequence(write.sequence)) {
             batch.progress = WriteProgress::Durable;
         }
@@ -389,7 +406,7 @@ impl ShardTable {
         let was_full = shard.is_full() || partition.is_full();
         let batch = shard
             .batches
-            .pop_front_if(|it| it.progress == WriteProgress::Durable)?;
+            .pop_front_if(|batch| batch.progress == WriteProgress::Durable)?;
         self.has_admission_changed |= was_full;
 
         shard.acknowledged += 1;
@@ -424,7 +441,7 @@ impl ShardTable {
         };
         shard.error = Some(error);
         let batches = shard.batches.iter_mut();
-        batches.flat_map(|it| it.waiters.drain(..)).collect()
+        batches.flat_map(|batch| batch.waiters.drain(..)).collect()
     }
 
     pub(crate) fn end_outage(&mut self, partition: usize) {
@@ -437,16 +454,21 @@ impl ShardTable {
     }
 
     pub(crate) fn unwritten_size(&self) -> usize {
-        self.partitions.iter().map(|it| it.unwritten_size).sum()
+        let partitions = self.partitions.iter();
+        partitions.map(|partition| partition.unwritten_size).sum()
     }
 
     /// Returns the age of the oldest write or claim that `partition` has not acknowledged.
     pub(crate) fn unwritten_age(&self, partition: usize, now: Duration) -> Duration {
-        let shards = self.shards.values().filter(|it| it.partition == partition);
+        let shards = self
+            .shards
+            .values()
+            .filter(|shard| shard.partition == partition);
         let Some(partition) = self.partitions.get(partition) else {
             return Duration::ZERO;
         };
-        let writes = shards.filter_map(|it| Some(it.batches.front()?.created_at));
+
+        let writes = shards.filter_map(|shard| Some(shard.batches.front()?.created_at));
         let oldest = writes.chain(partition.claiming_since).min();
         now.saturating_sub(oldest.unwrap_or(now))
     }
@@ -479,17 +501,23 @@ impl ShardTable {
         let late = || Refusal::Unavailable("the request was delayed for too long".to_owned());
         let id = command.id;
         let attempt = command.attempt;
-        let session = self.sessions.entry(id.session).or_insert_with(|| {
-            // Also forgets the sessions that have stored no call.
-            self.needs_expiry = true;
-            KnownSession::default()
-        });
+
+        let session = match self.sessions.entry(id.session) {
+            btree_map::Entry::Occupied(entry) => entry.into_mut(),
+            btree_map::Entry::Vacant(entry) => {
+                // Also forgets the sessions that have stored no call.
+                self.needs_expiry = true;
+                entry.insert(KnownSession::default())
+            }
+        };
         session.finished.extend(command.finished);
         session.idle_since = None;
+
         let finished = session.finished;
         if finished.deadline > 0 && id.deadline <= finished.deadline {
             return Err(late());
         }
+
         let shard = self.owned_mut(ownership)?;
         match shard.calls.get(&id) {
             Some(call) if call.record.is_some() => return Ok(true),
@@ -497,7 +525,10 @@ impl ShardTable {
             Some(call) if call.attempt > attempt => return Err(late()),
             _ => {}
         }
-        if let Some(remaining) = remaining.filter(|_| attempt > 1) {
+
+        if let Some(remaining) = remaining
+            && attempt > 1
+        {
             let is_first_call = shard.calls.is_empty();
             let call = RememberedCall {
                 expires_at: now.saturating_add(remaining),
@@ -507,6 +538,7 @@ impl ShardTable {
             shard.calls.insert(id, call);
             self.needs_expiry |= is_first_call;
         }
+
         Ok(false)
     }
 
@@ -518,8 +550,12 @@ impl ShardTable {
             let commits = shard.expire_calls(now, &mut self.sessions).into_iter();
             deletions.extend(commits.map(|commit| (shard.ownership, commit)));
         }
-        self.sessions
-            .retain(|_, it| now - *it.idle_since.get_or_insert(now) < SESSION_RETENTION);
+
+        self.sessions.retain(|_, session| {
+            let idle_since = *session.idle_since.get_or_insert(now);
+            now - idle_since < SESSION_RETENTION
+        });
+
         deletions
     }
 }
@@ -529,12 +565,16 @@ impl ShardTable {
     /// Returns whether this type must be added to the queue of the writer of `partition`.
     pub(crate) fn take_needs_writer(&mut self, partition: usize) -> bool {
         let partition = &mut self.partitions[partition];
-        !partition.dirty.is_empty() && !replace(&mut partition.is_queued, true)
+        let needs_writer = !partition.dirty.is_empty() && !partition.is_queued;
+        partition.is_queued |= needs_writer;
+        needs_writer
     }
 
     pub(crate) fn take_needs_reader(&mut self, partition: usize) -> bool {
         let partition = &mut self.partitions[partition];
-        !partition.reads.is_empty() && !replace(&mut partition.is_reading, true)
+        let needs_reader = !partition.reads.is_empty() && !partition.is_reading;
+        partition.is_reading |= needs_reader;
+        needs_reader
     }
 
     pub(crate) fn take_needs_claim(&mut self, partition: usize) -> bool {

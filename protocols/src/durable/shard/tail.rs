@@ -48,8 +48,10 @@ pub(crate) fn feed_entries(
         let Ok(TailEntry::Feed(entry)) = entry else {
             return None;
         };
+
+        let start = offset;
         offset += entry.len();
-        Some((offset - entry.len(), entry))
+        Some((start, entry))
     })
 }
 
@@ -64,6 +66,7 @@ impl Tail {
 
     pub(super) fn append(&mut self, entries: &[u8], now: Duration) {
         self.bytes.extend_from_slice(entries);
+
         let is_timed = |entry| !matches!(entry, Ok(TailEntry::Feed(_)));
         if self.since.is_none() && TailEntry::decode_all(entries).any(is_timed) {
             self.since = Some(now);
@@ -99,8 +102,13 @@ impl Tail {
         let Some(calls) = self.records.get_mut(&number) else {
             return false;
         };
+
         *calls -= 1;
-        *calls == 0 && self.records.remove(&number).is_some()
+        let is_unused = *calls == 0;
+        if is_unused {
+            self.records.remove(&number);
+        }
+        is_unused
     }
 
     /// Empties the tail, and returns the commit that stores what is still needed of it. `position`
@@ -112,8 +120,14 @@ impl Tail {
         position: impl FnOnce(u64) -> Position,
     ) -> Commit {
         let tail = std::mem::take(&mut self.bytes);
-        let (mut row, mut replies, mut calls) = (Vec::with_capacity(tail.len()), Vec::new(), 0);
-        let (mut expiring, mut last_due) = (Vec::new(), 0);
+        self.since = None;
+
+        let mut row = Vec::with_capacity(tail.len());
+        let mut replies = Vec::new();
+        let mut calls = 0;
+        let mut expiring = Vec::new();
+        let mut last_due = 0;
+
         for entry in TailEntry::decode_all(&tail).flatten() {
             match entry {
                 TailEntry::Feed(entry) => encode_into(&entry, &mut row),
@@ -128,7 +142,7 @@ impl Tail {
                 }
             }
         }
-        self.since = None;
+
         let mut commit = Commit::default();
         commit.delete(ShardKey::Tail.encode());
         if !row.is_empty() {
@@ -137,6 +151,8 @@ impl Tail {
         if !expiring.is_empty() {
             commit.enqueue(position(last_due), encode(&Queued::Expiry(expiring)));
         }
+
+        // A few replies move to the next tail, which saves their record.
         if replies.len() <= tail.len() / 4 {
             commit.size += replies.len();
             commit.appended = replies;
@@ -146,6 +162,7 @@ impl Tail {
             self.last_number += 1;
             self.number = self.last_number;
         }
+
         commit
     }
 }

@@ -58,7 +58,9 @@ struct ModelShard {
 impl ModelShard {
     fn stored_records(&self) -> Records {
         let records = self.stored.records.range(vec![TAG]..);
-        records.map(|(key, it)| (key.clone(), it.clone())).collect()
+        records
+            .map(|(key, value)| (key.clone(), value.clone()))
+            .collect()
     }
 
     /// Returns the end of the stored feed, and checks that it has each item once and in order.
@@ -73,14 +75,20 @@ impl ModelShard {
     }
 
     fn unwritten_size(&self) -> usize {
-        let writes: BTreeSet<_> = self.unwritten.iter().map(|it| it.sequence).collect();
-        self.unwritten.iter().map(|it| it.size).sum::<usize>() + writes.len() * WRITE_OVERHEAD
+        let writes: BTreeSet<_> = self
+            .unwritten
+            .iter()
+            .map(|commit| commit.sequence)
+            .collect();
+        let size: usize = self.unwritten.iter().map(|commit| commit.size).sum();
+        size + writes.len() * WRITE_OVERHEAD
     }
 
     /// Returns a commit that changes records and perhaps the feed, and applies it to the model.
     fn random_commit(&mut self, rng: &mut SeededRng, id: u64) -> Commit {
         let key = |rng: &mut SeededRng| vec![TAG, rng.random_below(6) as u8];
         let mut commit = Commit::default();
+
         if rng.random_bool(0.2) {
             let start = key(rng);
             let end = vec![TAG, start[1] + 3];
@@ -88,6 +96,7 @@ impl ModelShard {
             self.records.retain(|key, _| !keys.contains(key));
             commit.delete_range(keys);
         }
+
         let changed = key(rng);
         if rng.random_bool(0.8) {
             let value = vec![id as u8; 1 + rng.random_below(100) as usize];
@@ -97,6 +106,7 @@ impl ModelShard {
             self.records.remove(&changed);
             commit.delete(changed);
         }
+
         let events = rng.random_below(4);
         if events > 0 {
             commit.add_to_feed(&FeedEntry {
@@ -109,6 +119,7 @@ impl ModelShard {
             });
             self.feed_end += events;
         }
+
         // It only claims the size, which saves the memory.
         if rng.random_bool(0.05) {
             commit.size += FULL / 2;
@@ -121,7 +132,8 @@ impl ModelShard {
 fn take_awaited(commits: &mut [Unwritten]) -> Vec<u64> {
     let mut ids = Vec::new();
     for commit in commits {
-        if std::mem::take(&mut commit.is_awaited) {
+        if commit.is_awaited {
+            commit.is_awaited = false;
             ids.push(commit.id);
         }
     }
@@ -158,6 +170,7 @@ impl Run {
             partition: partitions.of_shard(number),
             ..ModelShard::default()
         };
+
         let mut run = Self {
             rng: SeededRng::new(seed),
             table: ShardTable::new("a".into(), &partitions, false),
@@ -167,7 +180,10 @@ impl Run {
             answered: Arc::default(),
             coverage: Coverage::default(),
         };
-        (0..SHARDS).for_each(|shard| run.open(shard));
+
+        for shard in 0..SHARDS {
+            run.open(shard);
+        }
         run
     }
 
@@ -178,22 +194,27 @@ impl Run {
             epoch: 1,
             token: self.rng.next_u64(),
         };
+
         model.records = model.stored_records();
         model.feed_end = model.stored_feed_end();
         model.sequence = model.stored.sequence;
         model.is_failing = false;
+
         let mut shard = Shard::new(number, model.partition, owner);
         shard.acknowledged = model.sequence;
         shard.feed.durable = model.feed_end;
         shard.feed.end = model.feed_end;
         model.ownership = shard.ownership();
+
         self.table.assign(number, model.partition, owner);
         self.table.open(shard).expect("it is assigned");
     }
 
     /// Calls `waiters`, and returns the IDs of their commits.
     fn answer(&self, waiters: impl IntoIterator<Item = Waiter>) -> Vec<u64> {
-        waiters.into_iter().for_each(|waiter| waiter(Ok(())));
+        for waiter in waiters {
+            waiter(Ok(()));
+        }
         std::mem::take(&mut *self.answered.lock())
     }
 
@@ -202,6 +223,7 @@ impl Run {
         let id = self.last_id;
         let model = &mut self.shards[number as usize];
         let mut commit = model.random_commit(&mut self.rng, id);
+
         let position = Position::from([self.rng.random_below(3), 1, id]);
         let entry = Queued::Message {
             sender: "a".into(),
@@ -213,13 +235,16 @@ impl Run {
             body: Arc::default(),
         };
         commit.enqueue_message(number, position, entry);
+
         let size = commit.size;
         let ownership = model.ownership;
         let pushed = self.table.push(ownership, commit, MAX_SIZE, Duration::ZERO);
         let sequence = pushed.expect("it is owned");
+
         let is_shared = sequence == model.sequence;
         assert!(is_shared || sequence == model.sequence + 1, "{sequence}");
         self.coverage.add("shared write", u64::from(is_shared));
+
         model.sequence = sequence;
         model.unwritten.push(Unwritten {
             id,
@@ -243,42 +268,65 @@ impl Run {
         let calls = &mut self.partitions[partition].calls;
         self.coverage
             .add("concurrent calls", u64::from(calls.len() > 1));
+
         let index = self.rng.random_below(calls.len() as u64 + 1) as usize;
-        match (index < calls.len()).then(|| calls.remove(index)) {
-            None => self.begin_call(partition, failure),
-            Some(call) if call.succeeds => {
-                self.table.end_outage(partition);
-                self.partitions[partition].is_down = false;
-                call.writes.iter().for_each(|it| self.acknowledge(it));
-            }
-            Some(StoreCall { mut writes, .. }) => {
-                writes.retain(|it| it.owner == self.shards[it.shard as usize].ownership.owner);
-                for write in &writes {
-                    let waiters = self.table.fail(partition, write, "down".to_owned());
-                    self.partitions[partition].is_down = true;
-                    self.shards[write.shard as usize].is_failing = true;
-                    let expected = take_awaited(&mut self.shards[write.shard as usize].unwritten);
-                    assert_eq!(self.answer(waiters), expected, "the waiters of an outage");
-                }
-                self.send(partition, writes, failure);
-            }
+        if index >= calls.len() {
+            self.begin_call(partition, failure);
+            return;
         }
+
+        let call = calls.remove(index);
+        if call.succeeds {
+            self.table.end_outage(partition);
+            self.partitions[partition].is_down = false;
+            for write in &call.writes {
+                self.acknowledge(write);
+            }
+        } else {
+            self.fail_and_repeat(partition, call.writes, failure);
+        }
+    }
+
+    /// Reports the failure of the `writes` whose shards are still owned, and sends them again.
+    fn fail_and_repeat(
+        &mut self,
+        partition: usize,
+        mut writes: Vec<Arc<ShardWrite>>,
+        failure: f64,
+    ) {
+        writes.retain(|write| write.owner == self.shards[write.shard as usize].ownership.owner);
+
+        for write in &writes {
+            let waiters = self.table.fail(partition, write, "down".to_owned());
+            self.partitions[partition].is_down = true;
+
+            let model = &mut self.shards[write.shard as usize];
+            model.is_failing = true;
+            let expected = take_awaited(&mut model.unwritten);
+            assert_eq!(self.answer(waiters), expected, "the waiters of an outage");
+        }
+
+        self.send(partition, writes, failure);
     }
 
     fn begin_call(&mut self, partition: usize, failure: f64) {
         let mut call = table::StoreCall::default();
         let is_full = self.table.seal_writes(partition, &mut call, MAX_SIZE);
-        let running = self.partitions[partition]
-            .calls
-            .iter()
-            .flat_map(|it| &it.writes);
-        let is_idle =
-            |shard: &&ModelShard| running.clone().all(|it| it.owner != shard.ownership.owner);
-        let is_dirty = |it: &&ModelShard| it.partition == partition && !it.unwritten.is_empty();
+
+        let calls = &self.partitions[partition].calls;
+        let running = calls.iter().flat_map(|call| &call.writes);
+        let is_idle = |shard: &&ModelShard| {
+            running
+                .clone()
+                .all(|write| write.owner != shard.ownership.owner)
+        };
+        let is_dirty =
+            |shard: &&ModelShard| shard.partition == partition && !shard.unwritten.is_empty();
         let dirty = self.shards.iter().filter(is_dirty).filter(is_idle).count();
         assert_eq!(call.writes.is_empty(), dirty == 0);
         assert_eq!(is_full, call.writes.len() != dirty);
         self.coverage.add("full call", u64::from(is_full));
+
         self.send(partition, call.writes, failure);
     }
 
@@ -286,10 +334,12 @@ impl Run {
         if writes.is_empty() {
             return;
         }
+
         let size = size_of_call(&writes);
         assert!(size <= MAX_SIZE, "a call has {size} bytes");
-        let numbers: BTreeSet<_> = writes.iter().map(|it| it.shard).collect();
+        let numbers: BTreeSet<_> = writes.iter().map(|write| write.shard).collect();
         assert_eq!(numbers.len(), writes.len(), "a call has each shard once");
+
         let succeeds = !self.rng.random_bool(failure);
         let is_applied = succeeds || self.rng.random_bool(0.5);
         for write in &writes {
@@ -302,6 +352,7 @@ impl Run {
                 model.stored.apply(write);
             }
         }
+
         self.partitions[partition]
             .calls
             .push(StoreCall { writes, succeeds });
@@ -312,6 +363,7 @@ impl Run {
         let mut earlier = write.clone();
         earlier.owner.token ^= 1;
         assert!(self.table.acknowledge(&earlier).is_none());
+
         let acknowledged = self.table.acknowledge(write);
         let model = &mut self.shards[write.shard as usize];
         if write.owner != model.ownership.owner {
@@ -319,34 +371,42 @@ impl Run {
             self.coverage.add("late acknowledgment", 1);
             return;
         }
+
         let acknowledged = acknowledged.expect("the shard is owned");
         model.is_failing = false;
-        let is_included = |it: &Unwritten| it.sequence <= write.sequence;
+
+        let is_included = |commit: &Unwritten| commit.sequence <= write.sequence;
         let count = model.unwritten.partition_point(is_included);
         let mut commits: Vec<_> = model.unwritten.drain(..count).collect();
+
         let last = commits.last().expect("a write has a commit");
         assert_eq!(model.stored_records(), last.records);
         assert_eq!(model.stored_feed_end(), last.feed_end);
         let shard = self.table.owned(model.ownership).expect("it is owned");
         assert_eq!(shard.feed().durable, last.feed_end);
 
-        let positions = commits.iter().map(|it| it.position);
-        let (timers, messages): (Vec<_>, Vec<_>) = positions.partition(|it| it.is_timer());
+        let positions = commits.iter().map(|commit| commit.position);
+        let (timers, messages): (Vec<_>, Vec<_>) =
+            positions.partition(|position| position.is_timer());
         assert_eq!(acknowledged.timers, timers);
-        let dispatched = acknowledged.messages.iter().map(|(_, it)| it.position);
+        let dispatched = acknowledged.messages.iter();
+        let dispatched = dispatched.map(|(_, message)| message.position);
         assert_eq!(dispatched.collect::<Vec<_>>(), messages);
+
         let answered = self.answer(acknowledged.waiters);
         assert_eq!(answered, take_awaited(&mut commits));
     }
 
     fn lose_and_reopen(&mut self, number: u32) {
-        let removed = self.table.remove(|it| it.ownership().shard == number);
+        let removed = self.table.remove(|shard| shard.ownership().shard == number);
         assert_eq!(removed.shards, [number]);
+
         let model = &mut self.shards[number as usize];
         let ownership = model.ownership;
         let mut lost = std::mem::take(&mut model.unwritten);
         assert_eq!(self.answer(removed.waiters), take_awaited(&mut lost));
         self.coverage.add("lost commit", lost.len() as u64);
+
         self.open(number);
         let late = Commit::default();
         let pushed = self.table.push(ownership, late, MAX_SIZE, Duration::ZERO);
@@ -358,13 +418,17 @@ impl Run {
         let model = &self.shards[number as usize];
         let sizes = self.shards.iter().map(ModelShard::unwritten_size);
         assert_eq!(self.table.unwritten_size(), sizes.sum::<usize>());
+
         let shards = self.shards.iter();
-        let shards = shards.filter(|it| it.partition == model.partition);
+        let shards = shards.filter(|shard| shard.partition == model.partition);
         let is_full = shards.map(ModelShard::unwritten_size).sum::<usize>() >= FULL;
-        let expected = match is_full {
-            _ if model.unwritten_size() >= FULL / 8 => model.is_failing.then_some(None),
-            false => Some(Some(model.ownership)),
-            true => self.partitions[model.partition].is_down.then_some(None),
+
+        let expected = if model.unwritten_size() >= FULL / 8 {
+            model.is_failing.then_some(None)
+        } else if is_full {
+            self.partitions[model.partition].is_down.then_some(None)
+        } else {
+            Some(Some(model.ownership))
         };
         assert_eq!(self.table.try_enter(number, 1).map(Result::ok), expected);
         self.coverage.add("full partition", u64::from(is_full));
@@ -378,6 +442,7 @@ impl Run {
             45..97 => self.advance(partition, 0.25),
             _ => self.lose_and_reopen(shard),
         }
+
         self.check_admission(shard);
     }
 }
@@ -388,24 +453,30 @@ fn shard_table_matches_the_model() {
     let mut coverage = Coverage::default();
     for_seeds(0..40, |seed| {
         let mut run = Run::new(seed);
-        (0..STEPS).for_each(|_| run.step());
+        for _ in 0..STEPS {
+            run.step();
+        }
+
         // A call takes about three steps, and stores at least one commit.
         for _ in 0..4 * STEPS {
             run.advance(0, 0.0);
             run.advance(1, 0.0);
         }
-        assert!(run.shards.iter().all(|it| it.unwritten.is_empty()));
-        (0..SHARDS).for_each(|shard| run.check_admission(shard));
+
+        assert!(run.shards.iter().all(|shard| shard.unwritten.is_empty()));
+        for shard in 0..SHARDS {
+            run.check_admission(shard);
+        }
         coverage += run.coverage;
     });
-    coverage.require(
-        [
-            "shared write",
-            "full call",
-            "full partition",
-            "concurrent calls",
-        ]
-        .map(|it| (it, 1)),
-    );
-    coverage.require(["repeated write", "lost commit", "late acknowledgment"].map(|it| (it, 1)));
+
+    let cases = [
+        "shared write",
+        "full call",
+        "full partition",
+        "concurrent calls",
+    ];
+    coverage.require(cases.map(|case| (case, 1)));
+    let faults = ["repeated write", "lost commit", "late acknowledgment"];
+    coverage.require(faults.map(|case| (case, 1)));
 }

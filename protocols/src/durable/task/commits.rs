@@ -23,11 +23,10 @@ impl Commit {
         if let Some(key) = summary.failing_key() {
             self.put(key, encode(summary));
         }
-        self.put(
-            EntityKeys(&summary.entity).task(&summary.name, summary.position),
-            encode(summary),
-        );
+        let entity_key = EntityKeys(&summary.entity).task(&summary.name, summary.position);
+        self.put(entity_key, encode(summary));
         self.put(summary.queue_key().encode(), encode(&task));
+
         self.task_changes.push(TaskChange::Stored(task));
     }
 
@@ -37,6 +36,7 @@ impl Commit {
         }
         self.delete(EntityKeys(&summary.entity).task(&summary.name, summary.position));
         self.delete(summary.queue_key().encode());
+
         self.task_changes
             .push(TaskChange::Deleted(summary.position));
     }

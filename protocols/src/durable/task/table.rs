@@ -81,11 +81,11 @@ struct ShardTasks {
 
 impl ShardTasks {
     fn forget_deleted(&mut self) {
-        let oldest = self.reads.first();
-        while let Some((_, position)) = self
-            .deleted
-            .pop_front_if(|(end, _)| oldest.is_none_or(|it| it >= end))
+        let oldest_read = self.reads.first();
+        while let Some(&(end, position)) = self.deleted.front()
+            && oldest_read.is_none_or(|number| *number >= end)
         {
+            self.deleted.pop_front();
             self.taken.remove(&position);
         }
     }
@@ -164,11 +164,8 @@ impl KindQueue {
 
     /// Returns the earliest due time of a waiting task. It takes linear time.
     pub(crate) fn first_due(&self) -> Option<u64> {
-        self.keys
-            .values()
-            .flat_map(|it| &it.lanes)
-            .map(|it| it.first.due)
-            .min()
+        let lanes = self.keys.values().flat_map(|queue| &queue.lanes);
+        lanes.map(|lane| lane.first.due).min()
     }
 
     fn ready_keys(&self, now: u64) -> impl Iterator<Item = &Arc<str>> {
@@ -182,24 +179,26 @@ impl KindQueue {
         let known = self.keys.get_key_value(task.key);
         let key = known.map_or_else(|| task.key.into(), |(key, _)| Arc::clone(key));
         let lanes = &mut self.keys.entry(Arc::clone(&key)).or_default().lanes;
-        let index = lanes
-            .binary_search_by_key(&shard, |it| it.shard)
-            .unwrap_or_else(|index| {
+
+        let index = match lanes.binary_search_by_key(&shard, |lane| lane.shard) {
+            Ok(index) => index,
+            Err(index) => {
+                let lane = TaskLane {
+                    shard,
+                    first: task.position,
+                    waiting: 0,
+                    slots: 0,
+                };
                 lanes.reserve_exact(1);
-                lanes.insert(
-                    index,
-                    TaskLane {
-                        shard,
-                        first: task.position,
-                        waiting: 0,
-                        slots: 0,
-                    },
-                );
+                lanes.insert(index, lane);
                 index
-            });
+            }
+        };
+
         let lane = &mut lanes[index];
         lane.first = lane.first.min(task.position);
         lane.waiting = (usize::from(lane.waiting) + count).clamp(1, MAX_READ_LEN) as u8;
+
         self.schedule(&key, now);
     }
 
@@ -208,19 +207,25 @@ impl KindQueue {
         let Some(queue) = self.keys.get_mut(key) else {
             return;
         };
-        let waiting = queue.lanes.iter().filter(|it| it.waiting > 0);
-        let at = waiting.map(|it| it.first.due.max(now)).min();
-        if at != queue.turn.map(|it| it.at.max(now)) {
+
+        let waiting = queue.lanes.iter().filter(|lane| lane.waiting > 0);
+        let at = waiting.map(|lane| lane.first.due.max(now)).min();
+        let scheduled_at = queue.turn.map(|turn| turn.at.max(now));
+        if at != scheduled_at {
             self.next_turn += 1;
-            let turn = at.map(|at| KeyTurn {
-                at,
-                number: self.next_turn,
-            });
-            if let Some(previous) = std::mem::replace(&mut queue.turn, turn) {
+            if let Some(previous) = queue.turn.take() {
                 self.turns.remove(&previous);
             }
-            self.turns.extend(turn.map(|it| (it, Arc::clone(key))));
+            if let Some(at) = at {
+                let turn = KeyTurn {
+                    at,
+                    number: self.next_turn,
+                };
+                queue.turn = Some(turn);
+                self.turns.insert(turn, Arc::clone(key));
+            }
         }
+
         if queue.lanes.is_empty() {
             self.keys.remove(key);
         }
@@ -231,11 +236,10 @@ impl KindQueue {
         let Some(queue) = self.keys.get_mut(key) else {
             return;
         };
-        let due = queue
-            .lanes
-            .iter_mut()
-            .filter(|it| it.waiting > 0 && it.first.due <= now);
-        if let Some(lane) = due.min_by_key(|it| it.first) {
+
+        let lanes = queue.lanes.iter_mut();
+        let due = lanes.filter(|lane| lane.waiting > 0 && lane.first.due <= now);
+        if let Some(lane) = due.min_by_key(|lane| lane.first) {
             lane.waiting -= 1;
             lane.slots += 1;
             self.slots += 1;
@@ -243,6 +247,7 @@ impl KindQueue {
                 *self.permits.entry(Arc::clone(key)).or_default() += 1;
             }
         }
+
         if let Some(turn) = queue.turn.take() {
             self.turns.remove(&turn);
         }
@@ -260,16 +265,21 @@ impl KindQueue {
             max_per_key,
             ..
         } = self.kind;
+
         // A key whose entities are slow to take their outcomes must not fill all slots.
         let keeps_up = |key: &&Arc<str>| self.ending.get(*key).copied() <= max_per_key;
         let keys = self.ready_keys(now).filter(keeps_up);
+
         let wanted = keys.take(max_keys).map(|key| {
-            let due = self.keys[key].lanes.iter().filter(|it| it.first.due <= now);
-            let waiting = due.map(|it| usize::from(it.waiting)).sum::<usize>();
+            let lanes = self.keys[key].lanes.iter();
+            let due = lanes.filter(|lane| lane.first.due <= now);
+            let waiting = due.map(|lane| usize::from(lane.waiting)).sum::<usize>();
+
             // So that a growing backlog does not change the report.
             let limit = max_per_key.or(max_concurrent).unwrap_or(max_running);
             (Arc::clone(key), waiting.min(limit))
         });
+
         Demand {
             max_concurrent,
             max_per_key,
@@ -293,8 +303,9 @@ impl TaskTable {
             ending: BTreeMap::new(),
             counters: TaskCounters::default(),
         };
+
         Self {
-            kinds: kinds.iter().map(|it| (it.name, queue(it))).collect(),
+            kinds: kinds.iter().map(|kind| (kind.name, queue(kind))).collect(),
             shards: BTreeMap::new(),
             jobs: Vec::new(),
             max_running,
@@ -317,6 +328,7 @@ impl TaskTable {
         if self.kinds.is_empty() {
             return;
         }
+
         let shard = ShardTasks {
             ownership,
             is_discovered: false,
@@ -326,6 +338,7 @@ impl TaskTable {
             unknown_kinds: BTreeSet::new(),
         };
         self.shards.insert(ownership.shard, shard);
+
         self.jobs.push(Job::Discover(ownership));
         self.needs_runner = true;
     }
@@ -337,7 +350,7 @@ impl TaskTable {
 
         for KindQueue { keys, turns, .. } in self.kinds.values_mut() {
             keys.retain(|_, queue| {
-                queue.lanes.retain(|it| !is_lost(it.shard));
+                queue.lanes.retain(|lane| !is_lost(lane.shard));
                 !queue.lanes.is_empty()
             });
             turns.retain(|_, key| keys.contains_key(key));
@@ -345,9 +358,8 @@ impl TaskTable {
     }
 
     fn shard(&mut self, ownership: Ownership) -> Option<&mut ShardTasks> {
-        self.shards
-            .get_mut(&ownership.shard)
-            .filter(|it| it.ownership == ownership)
+        let shard = self.shards.get_mut(&ownership.shard);
+        shard.filter(|shard| shard.ownership == ownership)
     }
 
     pub(crate) fn is_open(&self, ownership: Ownership) -> bool {
@@ -367,45 +379,43 @@ impl TaskTable {
     }
 
     pub(crate) fn is_discovering(&self) -> bool {
-        self.shards.values().any(|it| !it.is_discovered)
+        self.shards.values().any(|shard| !shard.is_discovered)
     }
 
     pub(crate) fn unknown_kinds(&self) -> BTreeSet<&str> {
-        self.shards
-            .values()
-            .flat_map(|it| &it.unknown_kinds)
-            .map(String::as_str)
-            .collect()
+        let kinds = self.shards.values().flat_map(|shard| &shard.unknown_kinds);
+        kinds.map(String::as_str).collect()
     }
 
     /// Notes that `task` may be stored. One of an unknown kind waits for another release.
     pub(crate) fn add_stored(&mut self, ownership: Ownership, task: TaskKey<'_>, now: u64) {
         self.needs_runner = true;
 
-        let shard = self
-            .shards
-            .get_mut(&ownership.shard)
-            .filter(|it| it.ownership == ownership);
-        match (shard, self.kinds.get_mut(task.kind)) {
-            (Some(_), Some(queue)) => queue.add_waiting(ownership.shard, task, 1, now),
-            (Some(shard), None) => _ = shard.unknown_kinds.insert(task.kind.to_owned()),
-            (None, _) => {}
+        let shard = self.shards.get_mut(&ownership.shard);
+        let Some(shard) = shard.filter(|shard| shard.ownership == ownership) else {
+            return;
+        };
+
+        if let Some(queue) = self.kinds.get_mut(task.kind) {
+            queue.add_waiting(ownership.shard, task, 1, now);
+        } else {
+            shard.unknown_kinds.insert(task.kind.to_owned());
         }
     }
 
     /// Returns whether the kind of `task` has room for its key.
     pub(crate) fn has_room(&self, task: TaskKey<'_>, max_keys: usize) -> bool {
-        self.kinds
-            .get(task.kind)
-            .is_none_or(|it| it.keys.len() < max_keys || it.keys.contains_key(task.key))
+        let queue = self.kinds.get(task.kind);
+        queue.is_none_or(|queue| queue.keys.len() < max_keys || queue.keys.contains_key(task.key))
     }
 
     /// Notes a task that has become durable.
     pub(crate) fn on_stored(&mut self, shard: u32, task: Arc<StoredTask>, now: u64) {
         let key = task.summary.queue_key();
-        let (Some(tasks), Some(queue)) =
-            (self.shards.get_mut(&shard), self.kinds.get_mut(key.kind))
-        else {
+        let Some(tasks) = self.shards.get_mut(&shard) else {
+            return;
+        };
+        let Some(queue) = self.kinds.get_mut(key.kind) else {
             return;
         };
         if tasks.taken.contains_key(&key.position) {
@@ -464,11 +474,11 @@ impl TaskTable {
     /// Fills the free slots of the kinds that need no permits.
     pub(crate) fn fill_slots(&mut self, now: u64) {
         let mut served = BTreeSet::new();
-        for (name, queue) in self
-            .kinds
-            .iter_mut()
-            .filter(|(_, it)| !it.kind.is_limited())
-        {
+        for (name, queue) in &mut self.kinds {
+            if queue.kind.is_limited() {
+                continue;
+            }
+
             while queue.slots < self.max_running {
                 let Some(key) = queue.ready_keys(now).next().cloned() else {
                     break;
@@ -477,6 +487,7 @@ impl TaskTable {
                 served.insert((*name, key));
             }
         }
+
         for (kind, key) in served {
             self.read_lanes(kind, &key, now);
         }
@@ -485,14 +496,13 @@ impl TaskTable {
     /// Fills a slot for each of `permits` that is still needed.
     pub(crate) fn use_permits(&mut self, permits: &[Permit], now: u64) {
         for Permit { kind, key } in permits {
-            if let Some(queue) = self
-                .kinds
-                .get_mut(&**kind)
-                .filter(|it| it.slots < self.max_running)
+            if let Some(queue) = self.kinds.get_mut(&**kind)
+                && queue.slots < self.max_running
             {
                 queue.take_turn(key, now);
             }
         }
+
         for Permit { kind, key } in permits {
             self.read_lanes(kind, key, now);
         }
@@ -524,13 +534,16 @@ impl TaskTable {
         let Some(queue) = self.kinds.get_mut(kind) else {
             return;
         };
-        let lanes = queue.keys.get_mut(key).into_iter();
-        for lane in lanes.flat_map(|it| it.lanes.extract_if(.., |it| it.slots > 0)) {
+
+        let waiting = queue.keys.get_mut(key).into_iter();
+        let lanes = waiting.flat_map(|waiting| waiting.lanes.extract_if(.., |lane| lane.slots > 0));
+        for lane in lanes {
             let shard = self
                 .shards
                 .get_mut(&lane.shard)
                 .expect("a lost shard has no lanes");
             shard.reads.insert(self.next_read);
+
             self.jobs.push(Job::Read(LaneRead {
                 ownership: shard.ownership,
                 kind: queue.kind.name,
@@ -541,6 +554,7 @@ impl TaskTable {
             }));
             self.next_read += 1;
         }
+
         queue.schedule(key, now);
     }
 
@@ -557,31 +571,32 @@ impl TaskTable {
             .get_mut(read.kind)
             .expect("the kinds do not change");
         let mut unused = read.slots;
+
         let shard = self.shards.get_mut(&read.ownership.shard);
-        if let Some(shard) = shard.filter(|it| it.ownership == read.ownership) {
+        if let Some(shard) = shard.filter(|shard| shard.ownership == read.ownership) {
+            tasks.retain(|task| !shard.taken.contains_key(&task.summary.position));
+
             let is_due = |task: &StoredTask| task.summary.position.due <= now;
-            tasks.retain(|it| !shard.taken.contains_key(&it.summary.position));
-            while let Some(task) = tasks.pop_front_if(|it| unused > 0 && is_due(it)) {
+            while let Some(task) = tasks.pop_front_if(|task| unused > 0 && is_due(task)) {
                 self.jobs.push(shard.start(Arc::new(task)));
                 unused -= 1;
             }
-            if let Some(position) = tasks.front().map(|it| it.summary.position).or(rest) {
-                let due = tasks.iter().filter(|it| is_due(it)).count();
+
+            if let Some(position) = tasks.front().map(|task| task.summary.position).or(rest) {
+                let due = tasks.iter().filter(|task| is_due(task)).count();
                 // A full page suggests more, so the next read can be longer.
-                let count = due << u8::from(rest.is_some());
-                queue.add_waiting(
-                    read.ownership.shard,
-                    TaskKey {
-                        position,
-                        ..read.first()
-                    },
-                    count,
-                    now,
-                );
+                let count = if rest.is_some() { 2 * due } else { due };
+                let next = TaskKey {
+                    position,
+                    ..read.first()
+                };
+                queue.add_waiting(read.ownership.shard, next, count, now);
             }
+
             shard.reads.remove(&read.number);
             shard.forget_deleted();
         }
+
         queue.slots -= unused;
         subtract(&mut queue.permits, &read.key, unused);
         self.needs_runner = true;
@@ -610,27 +625,37 @@ impl TaskTable {
             at: now + 1,
             number: 0,
         };
-        self.kinds()
-            .filter_map(|it| Some(it.turns.range(later..).next()?.0.at))
-            .min()
+        let next_turns = self
+            .kinds()
+            .filter_map(|queue| queue.turns.range(later..).next());
+        next_turns.map(|(turn, _)| turn.at).min()
     }
 
     /// Returns what each limited kind holds, and what the first `max_keys` of its keys want.
     pub(crate) fn demand(&mut self, now: u64, max_keys: usize) -> BTreeMap<Arc<str>, Demand> {
         let mut demands = BTreeMap::new();
-        for (name, queue) in self.kinds.iter_mut().filter(|(_, it)| it.kind.is_limited()) {
+        for (name, queue) in &mut self.kinds {
+            if !queue.kind.is_limited() {
+                continue;
+            }
+
             let demand = loop {
                 let demand = queue.demand(now, max_keys, self.max_running);
+
                 // The due lanes of these keys were lost with their shards.
                 let idle = demand.wanted.iter().filter(|(_, count)| **count == 0);
                 if idle.clone().next().is_none() {
                     break demand;
                 }
-                idle.for_each(|(key, _)| queue.schedule(key, now));
+
+                for (key, _) in idle {
+                    queue.schedule(key, now);
+                }
                 self.needs_runner = true;
             };
             demands.insert((*name).into(), demand);
         }
+
         demands
     }
 }

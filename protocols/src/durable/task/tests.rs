@@ -66,7 +66,10 @@ impl Model {
             network: Vec::new(),
             coverage: Coverage::default(),
         };
-        (0..NODES).for_each(|node| model.crash(node));
+
+        for node in 0..NODES {
+            model.crash(node);
+        }
         model
     }
 
@@ -76,20 +79,20 @@ impl Model {
 
     fn epochs(&self, node: usize) -> Vec<Option<u64>> {
         self.leases
-            .map(|it| (it.node == node).then_some(it.epoch))
+            .map(|lease| (lease.node == node).then_some(lease.epoch))
             .into()
     }
 
     fn shards(&self, node: usize) -> Vec<usize> {
         (0..SHARDS)
-            .filter(|it| self.leases[*it].node == node)
+            .filter(|shard| self.leases[*shard].node == node)
             .collect()
     }
 
     fn move_shard(&mut self, shard: usize) {
         self.leases[shard].node = self.pick(NODES);
         self.leases[shard].epoch += 1;
-        self.attempts.retain(|it| it.shard != shard);
+        self.attempts.retain(|attempt| attempt.shard != shard);
     }
 
     fn crash(&mut self, node: usize) {
@@ -99,6 +102,7 @@ impl Model {
         }
         let lost = running - self.attempts.len();
         self.coverage.add("crashed attempt", lost as u64);
+
         self.reports[node] = Report {
             session: self.rng.next_u64(),
             ..Report::default()
@@ -112,6 +116,7 @@ impl Model {
         } else {
             keys
         };
+
         let kinds = KINDS.map(|(kind, max_concurrent)| {
             let mut held = BTreeMap::new();
             for Attempt { shard, permit } in &self.attempts {
@@ -119,6 +124,7 @@ impl Model {
                     *held.entry((*permit.key).into()).or_default() += 1;
                 }
             }
+
             let demand = Demand {
                 max_concurrent,
                 max_per_key: Some(MAX_PER_KEY),
@@ -128,9 +134,11 @@ impl Model {
             };
             (kind.into(), demand)
         });
+
         let epochs = self.epochs(node);
         let report = &mut self.reports[node];
-        (report.epochs, report.kinds) = (epochs, kinds.into());
+        report.epochs = epochs;
+        report.kinds = kinds.into();
         report.number += 1;
         self.network.push(Packet::Report(report.clone()));
     }
@@ -147,7 +155,8 @@ impl Model {
                 number,
                 grant,
             } => {
-                let is_awaited = |it: &Report| (it.session, it.number) == (session, number);
+                let is_awaited =
+                    |report: &Report| report.session == session && report.number == number;
                 match self.reports.iter().position(is_awaited) {
                     Some(node) => self.start_attempts(node, grant),
                     None => self.coverage.add("lost permit", grant.permits.len() as u64),
@@ -161,6 +170,7 @@ impl Model {
         if self.reports[node].epochs != self.epochs(node) {
             return;
         }
+
         let shards = self.shards(node);
         for permit in grant.permits {
             let demand = self.reports[node]
@@ -170,16 +180,17 @@ impl Model {
             let is_wanted = demand.room > 0 && demand.wanted.contains_key(&permit.key);
             assert!(is_wanted, "the node must want {permit:?}");
             demand.room -= 1;
-            let of_kind = self
-                .attempts
-                .iter()
-                .filter(|it| it.permit.kind == permit.kind);
-            let of_key = of_kind.clone().filter(|it| it.permit.key == permit.key);
-            let fits = of_key.count() < MAX_PER_KEY
-                && demand
-                    .max_concurrent
-                    .is_none_or(|max| of_kind.count() < max);
+
+            let permits = self.attempts.iter().map(|attempt| &attempt.permit);
+            let of_kind = permits.filter(|held| held.kind == permit.kind);
+            let of_key = of_kind.clone().filter(|held| held.key == permit.key);
+            let key_has_room = of_key.count() < MAX_PER_KEY;
+            let kind_has_room = demand
+                .max_concurrent
+                .is_none_or(|max| of_kind.count() < max);
+            let fits = key_has_room && kind_has_room;
             assert!(fits, "{permit:?} must fit beside {:?}", self.attempts);
+
             let shard = shards[self.pick(shards.len())];
             self.attempts.push(Attempt { shard, permit });
         }
@@ -187,7 +198,9 @@ impl Model {
 
     fn random_step(&mut self) {
         self.now += Duration::from_millis(self.rng.random_below(200));
-        let (node, shard) = (self.pick(NODES), self.pick(SHARDS));
+        let node = self.pick(NODES);
+        let shard = self.pick(SHARDS);
+
         match self.pick(100) {
             0 => self.crash(node),
             1 => self.move_shard(shard),
@@ -204,18 +217,22 @@ impl Model {
                 self.send_report(node, &keys, room);
             }
             _ if self.network.is_empty() => {}
-            _ => {
-                let index = self.pick(self.network.len());
-                let packet = self.network.swap_remove(index);
-                if let Packet::Report(report) = &packet
-                    && self.rng.random_bool(0.1)
-                {
-                    self.network.push(Packet::Report(report.clone()));
-                }
-                if self.rng.random_bool(0.95) {
-                    self.deliver(packet);
-                }
-            }
+            _ => self.deliver_random_packet(),
+        }
+    }
+
+    /// Takes a random packet from the network, which can duplicate or lose it.
+    fn deliver_random_packet(&mut self) {
+        let index = self.pick(self.network.len());
+        let packet = self.network.swap_remove(index);
+
+        if let Packet::Report(report) = &packet
+            && self.rng.random_bool(0.1)
+        {
+            self.network.push(Packet::Report(report.clone()));
+        }
+        if self.rng.random_bool(0.95) {
+            self.deliver(packet);
         }
     }
 
@@ -236,10 +253,12 @@ impl Model {
             self.attempts.clear();
             self.exchange(nodes);
             assert_eq!(self.attempts.len(), CAPACITY, "no permit may be leaked");
-            started.extend(self.attempts.iter().map(|it| it.permit.clone()));
+            started.extend(self.attempts.iter().map(|attempt| attempt.permit.clone()));
         }
-        started.retain(|it| *it.kind == *KINDS[0].0);
-        let turns = KEYS.map(|key| started.iter().filter(|it| *it.key == *key).count());
+
+        started.retain(|permit| *permit.kind == *KINDS[0].0);
+        let turns = KEYS.map(|key| started.iter().filter(|permit| *permit.key == *key).count());
+
         // A key can lose a turn while the permits that it had before are still reported.
         let is_fair = |count: &usize| count.abs_diff(started.len() / KEYS.len()) <= 1;
         assert!(
@@ -252,10 +271,12 @@ impl Model {
     fn check_reservations(&mut self) {
         let node = self.leases[0].node;
         self.attempts
-            .retain(|it| self.leases[it.shard].node != node);
+            .retain(|attempt| self.leases[attempt.shard].node != node);
         self.exchange(&[node]);
+
         let reserved = CAPACITY - self.attempts.len();
         self.coverage.add("revoked permit", reserved as u64);
+
         for _ in 1..NODES {
             self.now += RESERVATION;
             self.exchange(&[node]);
@@ -269,19 +290,26 @@ fn limiter_keeps_limits_and_turns_and_leaks_no_permit_under_random_faults() {
     let mut coverage = Coverage::default();
     for_seeds(0..30, |seed| {
         let mut model = Model::new(seed);
-        (0..600).for_each(|_| model.random_step());
-        let nodes = Vec::from_iter(0..NODES);
+        for _ in 0..600 {
+            model.random_step();
+        }
+
         // The nodes learn the epoch of the limiter, and then get what it has reserved.
-        (0..2).for_each(|_| model.exchange(&nodes));
+        let nodes = Vec::from_iter(0..NODES);
+        for _ in 0..2 {
+            model.exchange(&nodes);
+        }
+
         model.check_turns(&nodes);
         model.check_reservations();
         coverage += model.coverage;
     });
+
     let cases = [
         "crashed attempt",
         "inherited attempt",
         "lost permit",
         "revoked permit",
     ];
-    coverage.require(cases.map(|it| (it, 1)));
+    coverage.require(cases.map(|case| (case, 1)));
 }
