@@ -138,6 +138,7 @@ impl TaskKind {
                 return Err(format!("`{argument}` of the task `{name}` must not be 0"));
             }
         }
+
         let backoff = self.backoff.validate();
         backoff.map_err(|error| format!("`backoff` of the task `{name}` is invalid: {error}"))
     }

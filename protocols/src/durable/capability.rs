@@ -17,10 +17,8 @@ pub(crate) enum Capability {
 pub(crate) fn is_variant_of(variant: &str, method: &str) -> bool {
     let letters = method.split('_').flat_map(|word| {
         let mut rest = word.chars();
-        rest.next()
-            .into_iter()
-            .flat_map(char::to_uppercase)
-            .chain(rest)
+        let initial = rest.next().into_iter().flat_map(char::to_uppercase);
+        initial.chain(rest)
     });
     letters.eq(variant.chars())
 }

@@ -17,7 +17,9 @@ pub(crate) struct Partitions {
 
 impl Partitions {
     pub(super) fn new(store: &dyn EntityStore, shard_count: u32) -> Self {
-        let by_shard: Arc<[_]> = (0..shard_count).map(|it| store.partition_of(it)).collect();
+        let by_shard: Arc<[_]> = (0..shard_count)
+            .map(|shard| store.partition_of(shard))
+            .collect();
         let last = by_shard.iter().copied().max().unwrap_or(0);
         Self { by_shard, last }
     }
@@ -37,13 +39,15 @@ impl Partitions {
 
     /// Returns the partition that stores the entity or the saga `to`.
     pub(super) fn of_recipient(&self, to: &Address) -> usize {
-        let shard_count = self.by_shard.len() as u32;
-        match to.destination {
-            _ if self.last == 0 => 0,
-            Destination::Entities(_) | Destination::Cleanup => {
-                self.of_shard(shard_of(&to.key, shard_count))
-            }
-            Destination::Sagas(_) => self.of_shard(shard_of_saga(&to.key, shard_count)),
+        if self.count() == 1 {
+            return 0;
         }
+
+        let shard_count = self.by_shard.len() as u32;
+        let shard = match to.destination {
+            Destination::Entities(_) | Destination::Cleanup => shard_of(&to.key, shard_count),
+            Destination::Sagas(_) => shard_of_saga(&to.key, shard_count),
+        };
+        self.of_shard(shard)
     }
 }

@@ -114,6 +114,7 @@ pub(crate) fn check_size(what: &str, size: usize, limit: usize) -> Result<(), Co
     if (1..=limit).contains(&size) {
         return Ok(());
     }
+
     Err(CodecError::new(format!(
         "{what} must have 1 to {limit} bytes, but has {size}; store large data elsewhere and pass \
          a reference"

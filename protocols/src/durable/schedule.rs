@@ -78,16 +78,18 @@ pub struct Tick {
 impl Schedule {
     /// Fires once, `delay` after the timer is set.
     pub const fn after(delay: Duration) -> Self {
-        let start = Start::After(delay);
-        let repeat = None;
-        Self { start, repeat }
+        Self {
+            start: Start::After(delay),
+            repeat: None,
+        }
     }
 
     /// Fires once, at `time`. If that is in the past, the timer fires immediately.
     pub const fn at(time: SystemTime) -> Self {
-        let start = Start::At(time);
-        let repeat = None;
-        Self { start, repeat }
+        Self {
+            start: Start::At(time),
+            repeat: None,
+        }
     }
 
     /// Fires again at the first time plus each multiple of `period`, which must be at least 1 ms.
@@ -136,6 +138,7 @@ impl Schedule {
     #[cfg(feature = "cron")]
     pub fn cron(expression: &str, zone: &str) -> Result<Self, InvalidSchedule> {
         drop(cron::parse(expression, zone)?);
+
         Ok(Self {
             start: Start::After(Duration::ZERO),
             repeat: Some(Repeat::Cron(expression.to_owned(), zone.to_owned())),
@@ -154,11 +157,13 @@ impl Schedule {
             }
             (Some(cron @ Repeat::Cron(..)), _) => {
                 let now = unix_millis(now);
-                cron.advance(now, now)?.0
+                let (next, _) = cron.advance(now, now)?;
+                next
             }
             (_, Start::After(delay)) => unix_millis(now).checked_add(millis(delay)),
             (_, Start::At(time)) => Some(unix_millis(time)),
         };
+
         let due = due.filter(|due| *due <= MAX_MILLIS).map(system_time);
         due.ok_or_else(|| InvalidSchedule("it has no tick before the year 10000".to_owned()))
     }
@@ -179,6 +184,7 @@ impl Repeat {
             }
             Self::Cron(expression, zone) => {
                 let next_after = cron::parse(expression, zone)?;
+
                 let mut next = next_after(scheduled);
                 let mut missed = 0;
                 while let Some(tick) = next.filter(|tick| *tick <= now) {
@@ -188,6 +194,7 @@ impl Repeat {
                 (next, missed)
             }
         };
+
         Ok((next.filter(|next| *next <= MAX_MILLIS), missed))
     }
 }
@@ -212,6 +219,7 @@ mod cron {
             let text = format!("the cron expression has over {MAX_EXPRESSION_LEN} bytes");
             return Err(InvalidSchedule(text));
         }
+
         // The meaning of a step in the year has changed between releases of croner.
         if expression.split_whitespace().count() > 6 {
             return Err(InvalidSchedule(format!(
@@ -219,6 +227,7 @@ mod cron {
                  `Schedule::at` or cancel the timer"
             )));
         }
+
         // By default, `30 2,14 * * *` would be skipped in spring, unlike in crontab.
         let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard);
         let cron = parser.build().parse(expression).map_err(|error| {
@@ -226,11 +235,13 @@ mod cron {
                 "cannot parse the cron expression {expression:?}: {error}"
             ))
         })?;
+
         let zone = TimeZoneDatabase::bundled().get(zone).map_err(|_| {
             InvalidSchedule(format!(
                 "unknown time zone {zone:?}; use a name like Europe/Berlin"
             ))
         })?;
+
         Ok(move |after: u64| {
             let second = Timestamp::from_second(i64::try_from(after / 1_000).ok()?).ok()?;
             let next = cron.find_next_occurrence(&second.to_zoned_datetime(zone.clone()), false);

@@ -112,9 +112,10 @@ impl<E: DurableEntity> Statistics for DurableEntities<E> {
 
 impl<E: DurableEntity> DurableEntities<E> {
     pub(crate) fn new(runtime: &EntityRuntime) -> Self {
-        let runtime = runtime.clone();
-        let entity = PhantomData;
-        Self { runtime, entity }
+        Self {
+            runtime: runtime.clone(),
+            entity: PhantomData,
+        }
     }
 
     /// Returns a reference to the entity `key`. If the key is [invalid](DurableEntity::Key), each
@@ -133,7 +134,8 @@ impl<E: DurableEntity> EntityContext<E> {
         &self,
         key: &(impl ToOwned<Owned = T::Key> + ?Sized),
     ) -> EntityRef<T> {
-        let runtime = self.scope.link.as_ref().map(|it| it.host.runtime.clone());
+        let link = self.scope.link.as_ref();
+        let runtime = link.map(|link| link.host.runtime.clone());
         EntityRef::new(runtime, &key.to_owned())
     }
 }
@@ -141,10 +143,9 @@ impl<E: DurableEntity> EntityContext<E> {
 impl<E: DurableEntity> EntityRef<E> {
     pub(crate) fn new(runtime: Option<EntityRuntime>, key: &E::Key) -> Self {
         let key = key_text(key).map(SmolStr::from);
-        let entity = PhantomData;
         Self {
             target: Target { runtime, key },
-            entity,
+            entity: PhantomData,
         }
     }
 
@@ -162,6 +163,7 @@ impl<E: DurableEntity> EntityRef<E> {
             request_id: None,
             timeout: DEFAULT_TIMEOUT,
         };
+
         Call {
             unsent: Some(unsent),
             running: None,
@@ -224,7 +226,8 @@ impl StepCall {
 
     /// Returns the encoded command, or nothing if it is invalid.
     pub(crate) fn command(&self) -> Bytes {
-        let payload = self.unsent.as_ref().and_then(|it| it.payload.as_ref().ok());
+        let unsent = self.unsent.as_ref();
+        let payload = unsent.and_then(|unsent| unsent.payload.as_ref().ok());
         payload.cloned().unwrap_or_default()
     }
 
@@ -235,13 +238,16 @@ impl StepCall {
             .unsent
             .ok_or_else(polled)
             .map_err(CommandError::Invalid)?;
+
         // There is no such entity, so no attempt has had an effect.
         if let Err(error) = &unsent.target.key {
             return Ok(StepOutcome::Refused(error.to_string()));
         }
+
         let migrate_reply = unsent.migrate_reply;
         let identity = Identity::Step(self.step, action);
         let (payload, outcome) = unsent.send_as(Some(identity)).await?;
+
         let outcome = match decode(&outcome) {
             Ok(StepOutcome::Done(reply)) => migrate_reply(&payload, reply).map(StepOutcome::Done),
             outcome => outcome,
@@ -254,10 +260,10 @@ impl Unsent {
     fn send(mut self) -> BoxFuture<'static, Result<Bytes, CommandError>> {
         Box::pin(async move {
             let id = self.request_id.take();
-            let checked = id
-                .iter()
-                .try_for_each(|it| check_len("request ID", it, MAX_REQUEST_ID_LEN));
-            checked.map_err(CommandError::Invalid)?;
+            if let Some(id) = &id {
+                check_len("request ID", id, MAX_REQUEST_ID_LEN).map_err(CommandError::Invalid)?;
+            }
+
             let migrate_reply = self.migrate_reply;
             let (payload, reply) = self.send_as(id.map(Identity::Request)).await?;
             migrate_reply(&payload, reply).map_err(CommandError::Response)
@@ -267,10 +273,16 @@ impl Unsent {
     /// Returns the payload and the response. Without an `identity`, the call has a generated one.
     async fn send_as(self, identity: Option<Identity>) -> Result<(Bytes, Bytes), CommandError> {
         let payload = self.payload.map_err(CommandError::Invalid)?;
+
+        // All attempts belong to the call that the first one opens.
         let mut call = None;
         let command = |runtime: &EntityRuntime, attempt: Attempt, reply| {
             let call = call.get_or_insert_with(|| runtime.session().open(attempt.remaining));
-            call.attempts += u32::from(!attempt.replaces_outdated);
+            // An attempt that was refused as outdated can never take effect, so it does not count.
+            if !attempt.replaces_outdated {
+                call.attempts += 1;
+            }
+
             let command = Command {
                 id: call.id,
                 finished: call.finished,
@@ -281,6 +293,7 @@ impl Unsent {
             };
             Request::Command(Box::new(command), reply)
         };
+
         let response = self.target.call(self.entity_type, self.timeout, command);
         let response = response.await?;
         Ok((payload, response))
@@ -294,8 +307,10 @@ impl<R: Serialize + DeserializeOwned> Future for Call<R> {
         if let Some(unsent) = self.unsent.take() {
             self.running = Some(unsent.send());
         }
+
         let running = self.running.as_mut().expect("a call is unsent or running");
         let reply = ready!(running.as_mut().poll(cx))?;
+
         let reply = Stored::parse(&reply).and_then(Stored::decode);
         Poll::Ready(reply.map_err(CommandError::Response))
     }
@@ -303,17 +318,19 @@ impl<R: Serialize + DeserializeOwned> Future for Call<R> {
 
 impl<E> Clone for DurableEntities<E> {
     fn clone(&self) -> Self {
-        let runtime = self.runtime.clone();
-        let entity = PhantomData;
-        Self { runtime, entity }
+        Self {
+            runtime: self.runtime.clone(),
+            entity: PhantomData,
+        }
     }
 }
 
 impl<E> Clone for EntityRef<E> {
     fn clone(&self) -> Self {
-        let target = self.target.clone();
-        let entity = PhantomData;
-        Self { target, entity }
+        Self {
+            target: self.target.clone(),
+            entity: PhantomData,
+        }
     }
 }
 

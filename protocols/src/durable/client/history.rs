@@ -57,16 +57,17 @@ impl<E: DurableEntity> DurableEntities<E> {
     ) -> Result<Vec<RecordedEvent<E::Event>>, CommandError> {
         let key = key_text(&key.to_owned()).map_err(CommandError::Invalid)?;
         let records = self.runtime.encoded_history(E::NAME, &key, after, limit);
-        let convert = |RecordedEvent {
-                           number,
-                           time,
-                           event,
-                       }: RecordedEvent<Vec<u8>>| {
-            let event = codec::decode(&event, E::EVENT_VERSION, E::migrate_event)
-                .map_err(|it| it.in_record(format_args!("event {number} of {}/{key}", E::NAME)))?;
+
+        let convert = |recorded: RecordedEvent<Vec<u8>>| {
+            let number = recorded.number;
+            let event = codec::decode(&recorded.event, E::EVENT_VERSION, E::migrate_event);
+            let event = event.map_err(|error| {
+                error.in_record(format_args!("event {number} of {}/{key}", E::NAME))
+            })?;
+
             Ok(RecordedEvent {
                 number,
-                time,
+                time: recorded.time,
                 event,
             })
         };
@@ -91,17 +92,17 @@ impl<E: DurableEntity> DurableEntities<E> {
         after: Option<&E::Key>,
         limit: usize,
     ) -> Result<Vec<E::Key>, CommandError> {
-        let after = after
-            .map(key_text)
-            .transpose()
-            .map_err(CommandError::Invalid)?;
+        let after = after.map(key_text).transpose();
+        let after = after.map_err(CommandError::Invalid)?;
+
         let records = self
             .runtime
             .listings(E::NAME, after.as_deref(), limit)
             .await?;
+
         let keys = records
             .iter()
-            .map(|it| codec::decode_key(decode_listing(it)?));
+            .map(|listing| codec::decode_key(decode_listing(listing)?));
         keys.collect::<Result<_, _>>()
             .map_err(CommandError::Response)
     }
@@ -143,15 +144,13 @@ impl EntityRuntime {
     ) -> BoxFuture<'a, Result<Vec<RecordedEvent<Vec<u8>>>, CommandError>> {
         Box::pin(async move {
             let records = self.event_records(entity_type, key, after, limit).await?;
-            let convert = |(number, value): (u64, Vec<u8>)| {
-                let StoredEvent { time, event } =
-                    StoredEvent::decode(&value).map_err(CommandError::Response)?;
-                let time = system_time(time);
-                let event = event.to_vec();
+
+            let convert = |(number, value): EventRecord| {
+                let stored = StoredEvent::decode(&value).map_err(CommandError::Response)?;
                 Ok(RecordedEvent {
                     number,
-                    time,
-                    event,
+                    time: system_time(stored.time),
+                    event: stored.event.to_vec(),
                 })
             };
             records.into_iter().map(convert).collect()
@@ -179,16 +178,22 @@ impl EntityRuntime {
     ) -> BoxFuture<'a, Result<u64, CommandError>> {
         Box::pin(async move {
             self.check_address(entity_type, key).await?;
+
             // The store scans only forward, so this is an exponential search.
             let mut last = 0_u64;
             let mut step = 1_u64;
             while step > 0 {
                 let after = last.saturating_add(step - 1);
-                match self.event_records(entity_type, key, after, 1).await?.pop() {
-                    Some((number, _)) => (last, step) = (number, step.saturating_mul(2)),
+                let mut next = self.event_records(entity_type, key, after, 1).await?;
+                match next.pop() {
+                    Some((number, _)) => {
+                        last = number;
+                        step = step.saturating_mul(2);
+                    }
                     None => step /= 2,
                 }
             }
+
             Ok(last)
         })
     }
@@ -200,6 +205,7 @@ impl EntityRuntime {
         key: &str,
     ) -> Result<(), CommandError> {
         key_text(&key.to_owned()).map_err(CommandError::Invalid)?;
+
         if !self.entity_types().await?.contains(entity_type) {
             let text = format!("the cluster has no entity type {entity_type:?}");
             return Err(CommandError::Invalid(CodecError::new(text)));
@@ -214,10 +220,10 @@ impl EntityRuntime {
             .node()
             .read_one(name, shard, EntityKeys(key).marks())
             .await?;
+
         let marks = marks.as_deref().map(decode::<Marks>).transpose();
-        Ok(marks
-            .map_err(CommandError::Response)?
-            .map_or(0, |it| it.deleted))
+        let marks = marks.map_err(CommandError::Response)?;
+        Ok(marks.map_or(0, |marks| marks.deleted))
     }
 
     /// Passes the events that make up the state at `revision` to `apply`, and returns whether the
@@ -231,19 +237,25 @@ impl EntityRuntime {
     ) -> BoxFuture<'a, Result<bool, CommandError>> {
         Box::pin(async move {
             let mut last = self.last_deletion(name, key).await?;
+
             while last < revision {
                 let len = (revision - last).min(REPLAY_LEN as u64);
                 let events = self.encoded_history(name, key, last, len as usize).await?;
-                if !events.iter().map(|it| it.number).eq(last + 1..=last + len) {
+                let expected = last + 1..=last + len;
+                let is_complete = events.iter().map(|event| event.number).eq(expected);
+                if !is_complete {
                     return Ok(false);
                 }
+
                 for recorded in events {
                     apply(&recorded.event).map_err(CommandError::Response)?;
                 }
                 last += len;
+
                 // A local store can answer without waiting.
                 tokio::task::yield_now().await;
             }
+
             Ok(last == revision)
         })
     }
@@ -258,38 +270,35 @@ impl EntityRuntime {
         Box::pin(async move {
             let keys = EntityKeys(key);
             let shard = self.sharding().shard_of(key);
-            let scan = |keys, limit| Scan {
-                shard,
-                keys,
-                limit,
-                sequence: None,
-                skip: None,
-            };
-            let mut records = Vec::<(u64, Vec<u8>)>::new();
+
+            let mut records = Vec::<EventRecord>::new();
             let mut has_more = true;
             while has_more && records.len() < limit {
-                let marks = scan(keys.marks()..successor(&keys.marks()), 1);
-                let events = scan(
-                    keys.events(after.saturating_add(1)..u64::MAX),
-                    limit - records.len(),
-                );
-                let mut pages = self.node().read(name, &[marks, events]).await?.into_iter();
-                let [marks, events] = [(); 2].map(|()| pages.next().unwrap_or_default());
-                let marks = marks
-                    .records
-                    .first()
-                    .map(|(_, value)| decode::<Marks>(value));
+                let unread = keys.events(after.saturating_add(1)..u64::MAX);
+                let scans = [
+                    Scan::of_key(shard, keys.marks()),
+                    Scan::new(shard, unread, limit - records.len()),
+                ];
+                let mut pages = self.node().read(name, &scans).await?.into_iter();
+                let marks = pages.next().unwrap_or_default();
+                let events = pages.next().unwrap_or_default();
+
+                let marks = marks.records.first();
+                let marks = marks.map(|(_, value)| decode::<Marks>(value));
                 let marks = marks.transpose().map_err(CommandError::Response)?;
+
                 has_more = events.has_more;
                 for (key, value) in events.records {
                     after = last_number(&key).map_err(CommandError::Response)?;
                     records.push((after, value));
                 }
+
                 // The events of a deleted entity stay until the projections have handled them.
                 let deleted = marks.unwrap_or_default().deleted;
                 records.retain(|(number, _)| *number > deleted);
                 after = after.max(deleted);
             }
+
             Ok(records)
         })
     }
@@ -306,37 +315,40 @@ impl EntityRuntime {
             let mut width = 1;
             let mut listings = Vec::new();
             let shard_count = self.sharding().shard_count();
+
             while shard < shard_count && listings.len() < limit {
-                let scan = |next| Scan {
-                    shard: next,
-                    keys: if next == shard {
+                let scan = |next| {
+                    let keys = if next == shard {
                         keys.clone()
                     } else {
                         listed_after("")
-                    },
-                    limit: limit - listings.len(),
-                    sequence: None,
-                    skip: None,
+                    };
+                    Scan::new(next, keys, limit - listings.len())
                 };
+
                 // A page must not depend on a further partition unless it needs keys from there.
                 let partition = |shard| self.partitions().of_shard(shard);
                 let shards =
-                    (shard..shard_count).take_while(|it| partition(*it) == partition(shard));
+                    (shard..shard_count).take_while(|next| partition(*next) == partition(shard));
                 let scans: Vec<_> = shards.take(width).map(scan).collect();
+
                 for page in self.node().read(name, &scans).await? {
                     if let Some((last, _)) = page.records.last() {
                         keys.start = successor(last);
                     }
                     listings.extend(page.records.into_iter().map(|(key, _)| key));
+
                     if page.has_more {
                         break;
                     }
                     shard += 1;
                     keys = listed_after("");
                 }
+
                 // One shard fills the page of a large type, and a small type needs all of them.
                 width = MAX_SHARDS.min(width * 4);
             }
+
             listings.truncate(limit);
             Ok(listings)
         })

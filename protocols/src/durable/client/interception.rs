@@ -22,24 +22,17 @@ impl InterceptedAttempt {
     pub async fn send(self, runtime: &EntityRuntime, timeout: Duration) {
         let name = &self.entity_type;
         let key = &self.key;
+
         match self.content {
             Content::Command(command) => {
                 let request = |reply| Request::Command(command, reply);
-                drop(
-                    runtime
-                        .router()
-                        .ask_with(None, name, key, timeout, request)
-                        .await,
-                );
+                let ask = runtime.router().ask_with(None, name, key, timeout, request);
+                drop(ask.await);
             }
             Content::Delivery(delivery) => {
                 let request = |reply| Request::Deliver(delivery, reply);
-                drop(
-                    runtime
-                        .router()
-                        .ask_with(None, name, key, timeout, request)
-                        .await,
-                );
+                let ask = runtime.router().ask_with(None, name, key, timeout, request);
+                drop(ask.await);
             }
         }
     }

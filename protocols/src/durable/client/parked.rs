@@ -75,36 +75,35 @@ impl EntityRuntime {
         limit: usize,
     ) -> BoxFuture<'a, Result<Vec<ParkedMessage>, CommandError>> {
         Box::pin(async move {
-            let after = after.map(parse_id).transpose()?;
+            let after = after.map(ParkedId::parse).transpose()?;
             let mut parked = Vec::new();
             let shard_count = self.sharding().shard_count();
+
             for entity_type in self.entity_types().await? {
                 let mut shard = 0;
                 let mut keys = ShardKey::parked();
                 match after {
-                    Some((_, last_type, _)) if *entity_type < *last_type => continue,
-                    Some((position, last_type, key)) if entity_type == last_type => {
-                        shard = self.sharding().shard_of(key);
-                        keys.start = successor(&ShardKey::Parked(position).encode());
+                    Some(last) if *entity_type < *last.sender_type => continue,
+                    Some(last) if entity_type == last.sender_type => {
+                        shard = self.sharding().shard_of(last.sender);
+                        keys.start = successor(&ShardKey::Parked(last.position).encode());
                     }
                     _ => {}
                 }
+
                 while shard < shard_count && parked.len() < limit {
-                    let scan = |shard| Scan {
-                        shard,
-                        keys: ShardKey::parked(),
-                        limit: limit - parked.len(),
-                        sequence: None,
-                        skip: None,
-                    };
-                    let mut scans: Vec<_> =
-                        (shard..shard_count).take(MAX_SCANS).map(scan).collect();
+                    let room = limit - parked.len();
+                    let scan = |shard| Scan::new(shard, ShardKey::parked(), room);
+                    let shards = (shard..shard_count).take(MAX_SCANS);
+                    let mut scans: Vec<_> = shards.map(scan).collect();
                     scans[0].keys = keys.clone();
+
                     for page in self.node().read(&entity_type, &scans).await? {
                         for (key, value) in &page.records {
                             parked.push(describe(&entity_type, key, value)?);
                             keys.start = successor(key);
                         }
+
                         // The rest of this shard comes before the later ones.
                         if page.has_more {
                             break;
@@ -114,6 +113,7 @@ impl EntityRuntime {
                     }
                 }
             }
+
             parked.truncate(limit);
             Ok(parked)
         })
@@ -151,12 +151,15 @@ impl EntityRuntime {
     pub(crate) async fn entity_types(&self) -> Result<BTreeSet<String>, CommandError> {
         let sharding = self.sharding();
         let deadline = Instant::now() + DEFAULT_TIMEOUT;
+
         loop {
             let changed = sharding.routes_changed();
             if sharding.has_lease() {
                 return Ok(sharding.actor_types());
             }
-            if timeout_at(deadline, changed).await.is_err() && !sharding.has_lease() {
+
+            let has_timed_out = timeout_at(deadline, changed).await.is_err();
+            if has_timed_out && !sharding.has_lease() {
                 let text = "this node cannot reach the shard coordinator";
                 return Err(CommandError::Unavailable(text.to_owned()));
             }
@@ -169,19 +172,23 @@ impl EntityRuntime {
         action: Resolution,
     ) -> BoxFuture<'a, Result<bool, CommandError>> {
         Box::pin(async move {
-            let (position, entity_type, key) = parse_id(id)?;
+            let id = ParkedId::parse(id)?;
+            let entity_type = id.sender_type;
+
             // Sagas take other requests, and their timers are never parked.
-            if entity_type.starts_with(TYPE_PREFIX)
-                || !self.entity_types().await?.contains(entity_type)
-            {
+            if entity_type.starts_with(TYPE_PREFIX) {
                 return Ok(false);
             }
+            if !self.entity_types().await?.contains(entity_type) {
+                return Ok(false);
+            }
+
             let target = Target {
                 runtime: Some(self.clone()),
-                key: Ok(key.into()),
+                key: Ok(id.sender.into()),
             };
             let parked = ParkedRequest {
-                position,
+                position: id.position,
                 resolution: action,
             };
             let request = |_: &_, _, reply| Request::Resolve(Box::new(parked), reply);
@@ -190,22 +197,39 @@ impl EntityRuntime {
     }
 }
 
-/// Returns the position of the parked message `id`, and the type and the key of its sender.
-fn parse_id(id: &str) -> Result<(Position, &str, &str), CommandError> {
-    let parse = || {
-        let (numbers, sender) = id.split_once('@')?;
-        let numbers: Option<Vec<u64>> = numbers.split('-').map(|it| it.parse().ok()).collect();
-        let (entity_type, key) = sender.split_once('/')?;
-        Some((
-            <[u64; 3]>::try_from(numbers?).ok()?.into(),
-            entity_type,
-            key,
-        ))
-    };
-    parse().ok_or_else(|| {
-        let text = format!("{id:?} is not the ID of a parked message, such as 0-7-42@carts/ann");
-        CommandError::Invalid(greenroom::codec::CodecError::new(text))
-    })
+/// The parts of a [`ParkedMessage::id`].
+#[derive(Clone, Copy)]
+struct ParkedId<'a> {
+    position: Position,
+    sender_type: &'a str,
+    /// The key of the sender.
+    sender: &'a str,
+}
+
+impl<'a> ParkedId<'a> {
+    /// Returns the position of the parked message `id`, and the type and the key of its sender.
+    fn parse(id: &'a str) -> Result<Self, CommandError> {
+        Self::split(id).ok_or_else(|| {
+            let text =
+                format!("{id:?} is not the ID of a parked message, such as 0-7-42@carts/ann");
+            CommandError::Invalid(greenroom::codec::CodecError::new(text))
+        })
+    }
+
+    fn split(id: &'a str) -> Option<Self> {
+        let (numbers, address) = id.split_once('@')?;
+        let (sender_type, sender) = address.split_once('/')?;
+
+        let numbers = numbers.split('-').map(|number| number.parse::<u64>().ok());
+        let numbers: Option<Vec<u64>> = numbers.collect();
+        let numbers = <[u64; 3]>::try_from(numbers?).ok()?;
+
+        Some(Self {
+            position: numbers.into(),
+            sender_type,
+            sender,
+        })
+    }
 }
 
 fn describe(entity_type: &str, key: &[u8], value: &[u8]) -> Result<ParkedMessage, Refusal> {
@@ -214,6 +238,7 @@ fn describe(entity_type: &str, key: &[u8], value: &[u8]) -> Result<ParkedMessage
             "the store returned a key outside the range",
         ));
     };
+
     let parked: StoredParked = decode(value)?;
     let from = format!("{entity_type}/{}", parked.sender);
     Ok(ParkedMessage {

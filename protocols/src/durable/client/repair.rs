@@ -6,14 +6,15 @@ use futures::future::BoxFuture;
 use greenroom::codec::CodecError;
 use serde::{Deserialize, Serialize};
 
-use super::tasks::{TaskInfo, scan};
+use super::tasks::TaskInfo;
 use crate::durable::error::CommandError;
 use crate::durable::runtime::EntityRuntime;
 use crate::durable::runtime::resend::Target;
 use crate::durable::sagas::TYPE_PREFIX;
 use crate::durable::schedule::Repeat;
+use crate::durable::store::Scan;
 use crate::durable::store::records::{
-    EntityKeys, Position, Queued, ShardKey, StoredSnapshot, decode, successor,
+    EntityKeys, Position, Queued, ShardKey, StoredSnapshot, decode,
 };
 use crate::durable::wire::{DEFAULT_TIMEOUT, Follow, Repair, Request, Updates};
 
@@ -93,11 +94,12 @@ impl EntityRuntime {
         convert: fn(&[u8]) -> Record,
     ) -> Result<EntityInfo<Record>, CommandError> {
         let info = self.stored_entity(entity_type, key).inspect().await?;
-        let timers = info.timers.into_iter().map(|it| TimerInfo {
-            name: it.name,
-            due_at_ms: it.due_at_ms,
-            repeat: it.repeat,
-            command: convert(&it.command),
+
+        let timers = info.timers.into_iter().map(|timer| TimerInfo {
+            name: timer.name,
+            due_at_ms: timer.due_at_ms,
+            repeat: timer.repeat,
+            command: convert(&timer.command),
         });
         Ok(EntityInfo {
             error: info.error,
@@ -171,15 +173,17 @@ impl<'a> StoredEntity<'a> {
     fn inspect(self) -> BoxFuture<'a, Result<EntityInfo<Vec<u8>>, CommandError>> {
         Box::pin(async move {
             let target = self.find().await?;
+
             let follow = Follow {
                 after: None,
                 waiter: None,
             };
             let request = |_: &_, _, reply| Request::Follow(Box::new(follow), reply);
-            let (state, error) = match target
+            let answer = target
                 .call(self.entity_type, DEFAULT_TIMEOUT, request)
-                .await
-            {
+                .await;
+
+            let (state, error) = match answer {
                 Ok(Updates::State(revision, state)) => (Some((revision, state.into())), None),
                 Ok(_) => (None, Some("the entity has sent no state".to_owned())),
                 Err(CommandError::Failed(cause)) => (self.snapshot().await?, Some(cause)),
@@ -189,13 +193,19 @@ impl<'a> StoredEntity<'a> {
                 }
             };
             let (revision, state) = state.unzip();
-            let tasks = self
+
+            // One more than is listed shows whether there are further ones.
+            let limit = MAX_LISTED + 1;
+            let mut timers = self.timers(limit).await?;
+            let mut tasks = self
                 .runtime
-                .tasks_of(self.entity_type, self.keys.0, MAX_LISTED + 1);
-            let (mut timers, mut tasks) = (self.timers(MAX_LISTED + 1).await?, tasks.await?);
+                .tasks_of(self.entity_type, self.keys.0, limit)
+                .await?;
+
             let is_truncated = timers.len().max(tasks.len()) > MAX_LISTED;
             timers.truncate(MAX_LISTED);
             tasks.truncate(MAX_LISTED);
+
             Ok(EntityInfo {
                 error,
                 revision: revision.unwrap_or(0),
@@ -208,7 +218,10 @@ impl<'a> StoredEntity<'a> {
     }
 
     fn rebuild(self) -> BoxFuture<'a, Result<(), CommandError>> {
-        Box::pin(async move { self.repair(self.find().await?, Repair::Rebuild).await })
+        Box::pin(async move {
+            let target = self.find().await?;
+            self.repair(target, Repair::Rebuild).await
+        })
     }
 
     fn delete(self, is_forced: bool) -> BoxFuture<'a, Result<(), CommandError>> {
@@ -218,14 +231,12 @@ impl<'a> StoredEntity<'a> {
                 .runtime
                 .last_deletion(self.entity_type, self.keys.0)
                 .await?;
-            self.repair(
-                target,
-                Repair::Delete {
-                    last_deletion,
-                    is_forced,
-                },
-            )
-            .await
+
+            let repair = Repair::Delete {
+                last_deletion,
+                is_forced,
+            };
+            self.repair(target, repair).await
         })
     }
 
@@ -243,20 +254,25 @@ impl<'a> StoredEntity<'a> {
             shard,
         } = self;
         runtime.check_address(entity_type, keys.0).await?;
-        let listing = scan(shard, keys.listing()..successor(&keys.listing()), 1);
-        let work = scan(shard, keys.state().start..keys.marks(), 1);
+
+        let listing = Scan::of_key(shard, keys.listing());
+        let work = Scan::new(shard, keys.state().start..keys.marks(), 1);
         let records = runtime
             .node()
             .read_all(entity_type, vec![listing, work], 1)
             .await?;
+
         // Sagas take other requests.
-        if entity_type.starts_with(TYPE_PREFIX) || records.iter().all(Vec::is_empty) {
+        let is_saga = entity_type.starts_with(TYPE_PREFIX);
+        let is_absent = records.iter().all(Vec::is_empty);
+        if is_saga || is_absent {
             let text = format!(
                 "the entity {entity_type}/{} has no state, timer or task",
                 keys.0
             );
             return Err(CommandError::Invalid(CodecError::new(text)));
         }
+
         Ok(Target {
             runtime: Some(runtime.clone()),
             key: Ok(keys.0.into()),
@@ -276,6 +292,7 @@ impl<'a> StoredEntity<'a> {
         let Some(Ok(snapshot)) = record.as_deref().map(decode::<StoredSnapshot<'_>>) else {
             return Ok(None);
         };
+
         let mut state = snapshot.state.to_vec();
         for index in 0..snapshot.parts {
             match self.get(self.keys.part(snapshot.revision, index)).await? {
@@ -283,25 +300,28 @@ impl<'a> StoredEntity<'a> {
                 _ => return Ok(None),
             }
         }
+
         Ok(Some((snapshot.revision, state)))
     }
 
     async fn timers(self, limit: usize) -> Result<Vec<TimerInfo<Vec<u8>>>, CommandError> {
         let [tasks, _] = self.keys.task_ranges();
-        let names = scan(self.shard, self.keys.state().start..tasks.start, limit);
+        let names = Scan::new(self.shard, self.keys.state().start..tasks.start, limit);
         let names = self
             .runtime
             .node()
             .read_all(self.entity_type, vec![names], limit)
             .await?;
+
         let entries = names.iter().flatten().take(limit).filter_map(|(key, _)| {
             let key = ShardKey::Queue(Position::split_off(key)?.1).encode();
-            Some(scan(self.shard, key.clone()..successor(&key), 1))
+            Some(Scan::of_key(self.shard, key))
         });
         let entries = self
             .runtime
             .node()
             .read_all(self.entity_type, entries.collect(), 1);
+
         let mut timers = Vec::new();
         for (_, entry) in entries.await?.into_iter().flatten() {
             if let Queued::Message { body, .. } = decode(&entry).map_err(CommandError::Response)?
@@ -315,6 +335,7 @@ impl<'a> StoredEntity<'a> {
                 });
             }
         }
+
         Ok(timers)
     }
 }

@@ -65,13 +65,7 @@ impl Address {
 impl Scan {
     /// Returns a request for the first page of `keys`, with all acknowledged writes.
     pub(crate) const fn latest(shard: u32, keys: Range<Vec<u8>>) -> Self {
-        Self {
-            shard,
-            keys,
-            limit: PAGE_LEN,
-            sequence: None,
-            skip: None,
-        }
+        Self::new(shard, keys, PAGE_LEN)
     }
 }
 
@@ -88,27 +82,32 @@ impl EntityRuntime {
             while !scans.is_empty() {
                 let next: Vec<_> = scans.drain(..scans.len().min(MAX_SCANS)).collect();
                 let pages = self.node().read(name, &next).await?;
+
                 let mut referred = VecDeque::new();
                 for (mut scan, page) in next.into_iter().zip(pages) {
                     for (key, value) in page.records {
                         scan.keys.start = successor(&key);
-                        if let Some(key) = lookup.map(|it| it(&key)) {
+
+                        if let Some(lookup) = lookup {
+                            let key = lookup(&key);
                             let end = successor(&key);
                             referred.push_back(Scan::latest(scan.shard, key..end));
                         } else if visit(&value)?.is_break() {
                             return Ok(ControlFlow::Break(()));
                         }
                     }
-                    scans.extend(page.has_more.then_some(scan));
+
+                    if page.has_more {
+                        scans.push_back(scan);
+                    }
                 }
-                if self
-                    .visit_records(name, referred, None, visit)
-                    .await?
-                    .is_break()
-                {
+
+                let flow = self.visit_records(name, referred, None, visit).await?;
+                if flow.is_break() {
                     return Ok(ControlFlow::Break(()));
                 }
             }
+
             Ok(ControlFlow::Continue(()))
         })
     }
@@ -121,7 +120,10 @@ impl EntityRuntime {
         visit: &mut ValueVisitor<'_>,
     ) -> Result<(), CommandError> {
         let shards = 0..self.sharding().shard_count();
-        let scans = shards.map(|it| Scan::latest(it, keys.clone())).collect();
+        let scans = shards
+            .map(|shard| Scan::latest(shard, keys.clone()))
+            .collect();
+
         self.visit_records(name, scans, lookup, visit)
             .await
             .map(drop)
@@ -158,8 +160,9 @@ impl EntityRuntime {
             visit(name, StoredWork::Task(&task.summary.kind))?;
             task.callback
                 .iter()
-                .try_for_each(|it| visit(name, it.work()))
+                .try_for_each(|callback| visit(name, callback.work()))
         };
+
         let mut visit = |value: &[u8]| Ok(visit_task(decode(value)?));
         self.visit_shards(name, TaskKey::all(), None, &mut visit)
             .await
@@ -177,6 +180,7 @@ impl EntityRuntime {
         if !includes_timers {
             keys.end = ShardKey::Queue(Position::first_at(1)).encode();
         }
+
         let mut visit_entry = |entry| match entry {
             Queued::Message { to, body, .. } if !body.is_discarded() => {
                 let work = match (&body.timer, &body.outcome) {
@@ -184,13 +188,15 @@ impl EntityRuntime {
                     (None, Some(_)) => StoredWork::Outcome(&body.payload),
                     (None, None) => StoredWork::Message(&body.payload),
                 };
+
                 to.visit(work, visit)?;
                 body.callback
                     .iter()
-                    .try_for_each(|it| visit(name, it.work()))
+                    .try_for_each(|callback| visit(name, callback.work()))
             }
             _ => ControlFlow::Continue(()),
         };
+
         let mut visit = |value: &[u8]| Ok(visit_entry(decode(value)?));
         self.visit_shards(name, keys, None, &mut visit).await
     }

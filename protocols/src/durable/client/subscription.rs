@@ -101,6 +101,7 @@ impl<E: DurableEntity> Subscription<E> {
                 self.events.pop_front();
                 return Ok(Update::Event(event));
             }
+
             match self.poll().await? {
                 Updates::State(revision, state) => {
                     let state = match codec::decode(&state, E::STATE_VERSION, E::migrate_state) {
@@ -111,11 +112,12 @@ impl<E: DurableEntity> Subscription<E> {
                             state.ok_or(CommandError::Response(error))?
                         }
                     };
+
                     self.revision = Some(revision);
                     return Ok(Update::State(state));
                 }
                 Updates::Events(events) => {
-                    self.revision = self.revision.map(|it| it + events.len() as u64);
+                    self.revision = self.revision.map(|last| last + events.len() as u64);
                     self.events = events.into();
                 }
                 Updates::Missed => self.revision = None,
@@ -128,6 +130,7 @@ impl<E: DurableEntity> Subscription<E> {
         let key = key.clone().map_err(CommandError::Invalid)?;
         let runtime = runtime.as_ref();
         let runtime = runtime.ok_or_else(|| unavailable("a unit test has no other entities"))?;
+
         before_deadline(runtime.poll_entity((E::NAME, key.into()), self.revision)).await
     }
 
@@ -141,14 +144,17 @@ impl<E: DurableEntity> Subscription<E> {
         else {
             return Ok(None);
         };
+
         let mut state = E::State::default();
         let mut apply = |event: &[u8]| {
             let event = codec::decode(event, E::EVENT_VERSION, E::migrate_event)?;
             E::apply(&mut state, &event);
             Ok(())
         };
+
         let replay = runtime.replay(E::NAME, key, revision, &mut apply);
-        Ok(before_deadline(replay).await?.then_some(state))
+        let is_complete = before_deadline(replay).await?;
+        Ok(is_complete.then_some(state))
     }
 }
 
@@ -162,6 +168,7 @@ async fn before_deadline<T>(
     let Some(deadline) = Deadline::current() else {
         return future.await;
     };
+
     let answer = timeout(deadline.remaining(), future).await;
     answer.map_err(|_| unavailable("the deadline has passed before the next update"))?
 }

@@ -11,9 +11,7 @@ use crate::durable::error::CommandError;
 use crate::durable::runtime::EntityRuntime;
 use crate::durable::sagas::TYPE_PREFIX;
 use crate::durable::store::Scan;
-use crate::durable::store::records::{
-    EntityKeys, Position, Queued, ShardKey, decode, saga_starts, successor,
-};
+use crate::durable::store::records::{EntityKeys, Position, Queued, ShardKey, decode, saga_starts};
 use crate::durable::store::task_records::{TaskKey, TaskSummary};
 use crate::durable::wire::{Message, Messages, Refusal};
 
@@ -49,6 +47,7 @@ impl TaskInfo {
     fn decode(entity_type: &str, value: &[u8]) -> Result<Self, Refusal> {
         let task: TaskSummary = decode(value)?;
         let is_pending = task.state == TaskState::Pending;
+
         Ok(Self {
             entity: format!("{entity_type}/{}", task.entity),
             idempotency_key: task.idempotency_key(entity_type),
@@ -61,16 +60,6 @@ impl TaskInfo {
             attempts: task.attempts,
             error: task.error,
         })
-    }
-}
-
-pub(super) const fn scan(shard: u32, keys: Range<Vec<u8>>, limit: usize) -> Scan {
-    Scan {
-        shard,
-        keys,
-        limit,
-        sequence: None,
-        skip: None,
     }
 }
 
@@ -95,7 +84,7 @@ impl EntityRuntime {
         let shard = self.sharding().shard_of(key);
         let scans = EntityKeys(key)
             .task_ranges()
-            .map(|keys| scan(shard, keys, limit.max(1)));
+            .map(|keys| Scan::new(shard, keys, limit.max(1)));
         self.read_tasks(entity_type, scans.into(), limit).await
     }
 
@@ -120,13 +109,16 @@ impl EntityRuntime {
             let mut tasks = Vec::new();
             for entity_type in self.entity_types().await? {
                 for (shard, _) in self.first_keys(&entity_type, TaskKey::failing()).await? {
-                    let room @ 1.. = limit - tasks.len() else {
+                    let room = limit - tasks.len();
+                    if room == 0 {
                         return Ok(tasks);
-                    };
-                    let scans = vec![scan(shard, TaskKey::failing(), room)];
+                    }
+
+                    let scans = vec![Scan::new(shard, TaskKey::failing(), room)];
                     tasks.extend(self.read_tasks(&entity_type, scans, room).await?);
                 }
             }
+
             Ok(tasks)
         })
     }
@@ -139,6 +131,7 @@ impl EntityRuntime {
     ) -> BoxFuture<'a, Result<Vec<TaskInfo>, CommandError>> {
         Box::pin(async move {
             let records = self.node().read_all(entity_type, scans, limit).await?;
+
             let records = records.iter().flatten().take(limit);
             records
                 .map(|(_, value)| Ok(TaskInfo::decode(entity_type, value)?))
@@ -155,13 +148,17 @@ impl EntityRuntime {
         if entity_type.starts_with(TYPE_PREFIX) {
             return Ok(Vec::new());
         }
+
         let scans = (0..self.sharding().shard_count())
-            .map(|it| scan(it, keys.clone(), 1))
+            .map(|shard| Scan::new(shard, keys.clone(), 1))
             .collect();
-        let shards = (0..).zip(self.node().read_all(entity_type, scans, 1).await?);
-        Ok(shards
-            .filter_map(|(shard, records)| Some((shard, records.into_iter().next()?.0)))
-            .collect())
+        let records = self.node().read_all(entity_type, scans, 1).await?;
+
+        let first_keys = (0..).zip(records).filter_map(|(shard, records)| {
+            let (key, _) = records.into_iter().next()?;
+            Some((shard, key))
+        });
+        Ok(first_keys.collect())
     }
 
     /// Returns a start of the saga `id` that an entity has committed and not yet delivered, after
@@ -176,26 +173,30 @@ impl EntityRuntime {
                 let Some((_, position)) = Position::split_off(&key) else {
                     continue;
                 };
-                let key = ShardKey::Queue(position).encode();
-                let scans = vec![scan(shard, key.clone()..successor(&key), 1)];
+
+                let scans = vec![Scan::of_key(shard, ShardKey::Queue(position).encode())];
                 for (_, value) in self.node().read_all(&entity_type, scans, 1).await?.concat() {
-                    if let Queued::Message {
+                    let entry: Queued = decode(&value).map_err(Refusal::from)?;
+                    let Queued::Message {
                         sender,
                         since,
                         body,
                         ..
-                    } = decode(&value).map_err(Refusal::from)?
-                    {
-                        let messages = vec![Message {
-                            position,
-                            since,
-                            body,
-                        }];
-                        return Ok(Some((entity_type.into(), Messages { sender, messages })));
-                    }
+                    } = entry
+                    else {
+                        continue;
+                    };
+
+                    let messages = vec![Message {
+                        position,
+                        since,
+                        body,
+                    }];
+                    return Ok(Some((entity_type.into(), Messages { sender, messages })));
                 }
             }
         }
+
         Ok(None)
     }
 }

@@ -1,6 +1,6 @@
 //! [`ProjectionRef`], and how any node waits for a projection, inspects it and controls it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -124,9 +124,10 @@ impl<E: DurableEntity> ProjectionRef<E> {
         key: &(impl ToOwned<Owned = E::Key> + ?Sized),
         timeout: Duration,
     ) -> Result<(), CommandError> {
-        let names = [E::NAME, &self.name];
         let key = key_text(&key.to_owned());
-        let waited = self.runtime.ask_shard(names, key, Control::Wait, timeout);
+        let waited = self
+            .runtime
+            .ask_shard(E::NAME, &self.name, key, Control::Wait, timeout);
         waited.await.map_err(|error| match error {
             CommandError::Unknown(cause) => CommandError::Unavailable(format!(
                 "the projection {:?} has not caught up: {cause}",
@@ -147,7 +148,9 @@ impl<E: DurableEntity> ProjectionRef<E> {
     /// Cancel safe: it has no side effects.
     pub async fn status(&self) -> Result<Option<ProjectionStatus>, CommandError> {
         let statuses = self.runtime.statuses(E::NAME).await?;
-        Ok(statuses.into_iter().find(|it| *it.name == *self.name))
+        Ok(statuses
+            .into_iter()
+            .find(|status| *status.name == *self.name))
     }
 
     /// Pauses, resumes, rebuilds or removes the projection.
@@ -237,7 +240,7 @@ impl EntityRuntime {
     ) -> BoxFuture<'a, Result<(), CommandError>> {
         Box::pin(async move {
             let shards = self.read_progress(entity_type).await?;
-            let cursors = shards.iter().filter_map(|it| it.cursors.get(name));
+            let cursors = shards.iter().filter_map(|shard| shard.cursors.get(name));
             // The cursors of a projection that has just started are not stored yet.
             let is_new = self.registered(entity_type).is_some_and(|registered| {
                 registered
@@ -245,15 +248,17 @@ impl EntityRuntime {
                     .read(|engine| engine.runs_projection(name))
             });
             let generation = cursors
-                .map(|it| it.generation)
+                .map(|cursor| cursor.generation)
                 .max()
                 .or_else(|| is_new.then_some(0));
             let generation = generation.ok_or_else(|| {
                 let text = format!("the entity type {entity_type:?} has no projection {name:?}");
                 CommandError::Invalid(CodecError::new(text))
             })?;
+
             // The user's database may have a generation that a restore has made the shards forget.
             let generation = unix_millis(self.sharding().wall_time()).max(generation + 1);
+
             let controls = match action {
                 ProjectionAction::Pause => vec![Control::Pause],
                 ProjectionAction::Resume => vec![Control::Resume],
@@ -262,19 +267,20 @@ impl EntityRuntime {
                 }
                 ProjectionAction::Remove => vec![Control::CheckRemove, Control::Remove],
             };
+
             for control in controls {
                 let ask =
-                    |key| self.ask_shard([entity_type, name], Ok(key), control, CONTROL_TIMEOUT);
+                    |key| self.ask_shard(entity_type, name, Ok(key), control, CONTROL_TIMEOUT);
                 let asks: Vec<_> = self.shard_keys(name).map(ask).collect();
                 let answers = stream::iter(asks).buffer_unordered(CONCURRENT_SHARDS);
+                let result = answers.try_collect::<()>().await;
+
+                // A failed check has changed nothing, but other shards may have applied an action.
                 let is_check = matches!(control, Control::CheckRebuild | Control::CheckRemove);
-                answers
-                    .try_collect::<()>()
-                    .await
-                    .map_err(|error| match error {
-                        CommandError::Failed(cause) if !is_check => CommandError::Unknown(cause),
-                        error => error,
-                    })?;
+                result.map_err(|error| match error {
+                    CommandError::Failed(cause) if !is_check => CommandError::Unknown(cause),
+                    error => error,
+                })?;
             }
             Ok(())
         })
@@ -297,7 +303,8 @@ impl EntityRuntime {
 
     fn ask_shard<'a>(
         &'a self,
-        [entity_type, name]: [&'a str; 2],
+        entity_type: &'a str,
+        name: &'a str,
         key: Result<String, CodecError>,
         control: Control,
         timeout: Duration,
@@ -331,27 +338,28 @@ impl EntityRuntime {
             skip: None,
         };
         let scans = (0..self.sharding().shard_count()).map(scan).collect();
+        let stored = self.node().read_all(entity_type, scans, usize::MAX).await?;
+
         let mut shards = Vec::new();
-        for (shard, records) in
-            (0..).zip(self.node().read_all(entity_type, scans, usize::MAX).await?)
-        {
+        for (shard, records) in (0..).zip(stored) {
             if records.is_empty() {
                 continue;
             }
+
             let [head, tail] = [ShardKey::Head, ShardKey::Tail].map(|wanted| {
                 let record = records.iter().find(|(key, _)| *key == wanted.encode());
                 record.map(|(_, value)| value.clone()).unwrap_or_default()
             });
             let feed = Feed::load(&head, &tail)?;
+
             let mut cursors = BTreeMap::new();
             for (key, value) in &records {
                 if let Ok(ShardKey::Cursor(name)) = ShardKey::decode(key) {
-                    cursors.insert(
-                        name.to_owned(),
-                        decode(value).map_err(CommandError::Response)?,
-                    );
+                    let cursor = decode(value).map_err(CommandError::Response)?;
+                    cursors.insert(name.to_owned(), cursor);
                 }
             }
+
             shards.push(Progress {
                 shard,
                 feed,
@@ -368,11 +376,14 @@ impl EntityRuntime {
     ) -> BoxFuture<'a, Result<Vec<ProjectionStatus>, CommandError>> {
         Box::pin(async move {
             let shards = self.read_progress(entity_type).await?;
-            let names = shards.iter().flat_map(|it| it.cursors.keys().cloned());
-            let names: std::collections::BTreeSet<_> = names.collect();
+            let names = shards
+                .iter()
+                .flat_map(|shard| shard.cursors.keys().cloned());
+            let names: BTreeSet<_> = names.collect();
             if names.is_empty() {
                 return Ok(Vec::new());
             }
+
             let rows = |shard: &Progress, offset| Scan {
                 shard: shard.shard,
                 keys: feed_from(offset),
@@ -382,9 +393,13 @@ impl EntityRuntime {
             };
             let mut statuses = Vec::new();
             for name in names {
-                let offset = |it: &Progress| it.cursors.get(&name).map_or(0, |it| it.offset);
-                let scans = shards.iter().map(|it| rows(it, offset(it))).collect();
+                let next_row = |shard: &Progress| {
+                    let offset = shard.cursors.get(&name).map_or(0, |cursor| cursor.offset);
+                    rows(shard, offset)
+                };
+                let scans = shards.iter().map(next_row).collect();
                 let next_rows = self.node().read_all(entity_type, scans, 1).await?;
+
                 let mut status = ProjectionStatus {
                     entity_type: entity_type.to_owned(),
                     name: name.clone(),
@@ -419,6 +434,7 @@ impl ProjectionStatus {
         self.paused_shards += u32::from(cursor.is_paused);
         self.failing_shards += u32::from(cursor.error.is_some());
         self.error = self.error.take().or(cursor.error);
+
         if cursor.offset < shard.feed.end {
             let entries = match next_row {
                 Some((key, value)) => decode_feed_row(key, value)?,
@@ -426,7 +442,7 @@ impl ProjectionStatus {
             };
             let unhandled = entries
                 .iter()
-                .filter(|(offset, it)| offset + it.len() > cursor.offset);
+                .filter(|(offset, entry)| offset + entry.len() > cursor.offset);
             let oldest = unhandled.map(|(_, entry)| entry.time).min();
             self.lag_ms = self.lag_ms.max(now.saturating_sub(oldest.unwrap_or(now)));
         }

@@ -176,10 +176,8 @@ impl<E: DurableEntity> Projection<E> {
         F: Future<Output = ActorResult> + Send + 'static,
     {
         let handler: Box<Handler<_>> = Box::new(move |transaction, item| {
-            Ok(Box::pin(handler.clone()(
-                transaction,
-                FeedItem::decode(item)?,
-            )))
+            let handler = handler.clone();
+            Ok(Box::pin(handler(transaction, FeedItem::decode(item)?)))
         });
         let database = Box::new(Database::new(postgres, handler));
         Self::new(name, Mode::ExactlyOnce(database), 2)
@@ -268,7 +266,9 @@ impl Definition {
 
     fn problem(&self) -> Option<&'static str> {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
-        if !(1..=MAX_NAME_LEN).contains(&self.name.len()) || !self.name.chars().all(is_allowed) {
+        let has_valid_length = (1..=MAX_NAME_LEN).contains(&self.name.len());
+
+        if !has_valid_length || !self.name.chars().all(is_allowed) {
             Some("use a name of 1 to 64 ASCII letters, digits, hyphens, dots or underscores")
         } else if self.concurrency == 0 || self.batch_size == 0 || self.attempt_timeout.is_zero() {
             Some("`concurrency`, `batch_size` and `attempt_timeout` must not be 0")
@@ -293,10 +293,13 @@ impl EntityRuntime {
         projection: Projection<E>,
     ) -> Result<ProjectionRef<E>, SpawnError> {
         let name = Arc::clone(&projection.definition.name);
-        let started = match TypeId::of::<E::Event>() == TypeId::of::<NoEvents>() {
-            true => Err("the entities have no events; give them an `event` type"),
-            false => self.start_projection(E::NAME, projection.definition),
+        let has_events = TypeId::of::<E::Event>() != TypeId::of::<NoEvents>();
+        let started = if has_events {
+            self.start_projection(E::NAME, projection.definition)
+        } else {
+            Err("the entities have no events; give them an `event` type")
         };
+
         started.map_err(|problem| {
             let text = format!(
                 "cannot start the projection {name:?} of {:?}: {problem}",
@@ -304,6 +307,7 @@ impl EntityRuntime {
             );
             SpawnError::Failed(Failure::message(text))
         })?;
+
         Ok(self.entities::<E>().projection(&name))
     }
 
@@ -312,7 +316,9 @@ impl EntityRuntime {
         entity_type: &str,
         definition: Definition,
     ) -> Result<(), &'static str> {
-        definition.problem().map_or(Ok(()), Err)?;
+        if let Some(problem) = definition.problem() {
+            return Err(problem);
+        }
 
         let actors = self.router().actors::<Request>(entity_type);
         let hosted = self.registered(entity_type).zip(actors);
@@ -326,9 +332,11 @@ impl EntityRuntime {
             #[cfg(feature = "postgres")]
             Mode::ExactlyOnce(_) => Vec::new(),
         };
+
         let engine = &registered.engine;
         let now = engine.now();
-        if !engine.update(|engine| engine.add_projection(now, name, config, senders)) {
+        let is_added = engine.update(|engine| engine.add_projection(now, name, config, senders));
+        if !is_added {
             return Err("this node already runs it");
         }
         registered.set_has_projections();

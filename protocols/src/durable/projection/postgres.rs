@@ -76,6 +76,13 @@ pub(super) struct Database {
     handler: Box<Handler<ProjectionTransaction>>,
 }
 
+/// The names that identify the rows of a projection in `greenroom_projection_offsets`.
+#[derive(Clone, Copy)]
+struct Names<'a> {
+    entity_type: &'a str,
+    projection: &'a str,
+}
+
 /// A row of `greenroom_projection_offsets`.
 #[derive(Clone, Copy, Default)]
 struct Checkpoint {
@@ -89,15 +96,16 @@ struct Checkpoint {
 impl Checkpoint {
     fn of(part: &Part, checkpoints: &[Self]) -> Self {
         let shard = part.feed_id();
-        let checkpoint = checkpoints.iter().find(|it| it.shard == shard);
+        let checkpoint = checkpoints.iter().find(|stored| stored.shard == shard);
         checkpoint.copied().unwrap_or_default()
     }
 
     /// Returns the offset in the generation of `part`, which a rebuild may have begun since.
     const fn offset_in(self, part: &Part) -> u64 {
-        match self.generation < part.generation {
-            true => 0,
-            false => self.offset,
+        if self.generation < part.generation {
+            0
+        } else {
+            self.offset
         }
     }
 
@@ -126,16 +134,17 @@ impl Part {
     /// Skips the items that the database has from the feeds before an import.
     fn skip_handled(&mut self, checkpoints: &[Checkpoint]) {
         let is_handled = |origin: &Origin| {
-            let checkpoint = checkpoints.iter().find(|it| it.shard == origin.feed_id);
-            checkpoint
-                .is_some_and(|it| it.generation == self.generation && origin.offset < it.offset)
-        };
-        for item in &mut self.items {
-            if item
-                .provenance
+            let checkpoint = checkpoints
                 .iter()
-                .flat_map(|it| &it.origins)
-                .any(is_handled)
+                .find(|stored| stored.shard == origin.feed_id);
+            checkpoint.is_some_and(|stored| {
+                stored.generation == self.generation && origin.offset < stored.offset
+            })
+        };
+
+        for item in &mut self.items {
+            if let Some(provenance) = &item.provenance
+                && provenance.origins.iter().any(is_handled)
             {
                 item.content = Content::Absent;
             }
@@ -157,8 +166,11 @@ impl Database {
     pub(super) async fn run_round(&self, projector: &Projector, parts: &mut [Part]) {
         let result = self.try_round(projector, parts).await;
         if !matches!(result, Ok(true)) {
-            parts.iter_mut().for_each(|part| part.handled = 0);
+            for part in parts.iter_mut() {
+                part.handled = 0;
+            }
         }
+
         if let Err(error) = result {
             for part in parts {
                 // The outcome of the commit may be unknown.
@@ -171,27 +183,27 @@ impl Database {
     /// Returns whether the transaction has been committed.
     async fn try_round(&self, projector: &Projector, parts: &mut [Part]) -> Result<bool, Failure> {
         let definition = &*projector.definition;
-        let names = [&**projector.engine.name(), &*definition.name];
+        let names = Names {
+            entity_type: projector.engine.name(),
+            projection: &definition.name,
+        };
         let partitions = projector.engine.node.partitions.count();
+
         let mut stored = Vec::new();
-        if parts.iter().any(|it| !it.is_verified) {
+        if parts.iter().any(|part| !part.is_verified) {
             let begin = self.begin(definition, partitions, names, parts);
-            let transaction;
-            (transaction, stored) = within(definition, begin).await?;
+            let (transaction, checkpoints) = within(definition, begin).await?;
+            stored = checkpoints;
             // Committing the locks waits until the offsets are replicated.
             within(definition, transaction.finish("COMMIT")).await?;
         }
+
         let load = async |part: &mut Part| {
-            let resumed = match part.is_verified {
-                true => Ok(()),
-                false => {
-                    resume(
-                        &projector.shard_of(part),
-                        part,
-                        Checkpoint::of(part, &stored),
-                    )
-                    .await
-                }
+            let resumed = if part.is_verified {
+                Ok(())
+            } else {
+                let checkpoint = Checkpoint::of(part, &stored);
+                resume(&projector.shard_of(part), part, checkpoint).await
             };
             part.error = match resumed {
                 Ok(()) => projector.load_part(part).await.err(),
@@ -199,9 +211,10 @@ impl Database {
             };
         };
         join_all(parts.iter_mut().map(load).collect::<Vec<_>>()).await;
-        if parts.iter().all(|it| it.items.is_empty()) {
+        if parts.iter().all(|part| part.items.is_empty()) {
             return Ok(true);
         }
+
         let begin = self.begin(definition, partitions, names, parts);
         let (transaction, locked) = within(definition, begin).await?;
         for part in parts.iter_mut() {
@@ -212,6 +225,7 @@ impl Database {
             }
             part.skip_handled(&locked);
         }
+
         let transaction = ProjectionTransaction(Arc::new(transaction));
         let mut reached = Vec::new();
         let mut has_failed = false;
@@ -223,24 +237,26 @@ impl Database {
             if has_failed {
                 break;
             }
-            reached.extend(part.items[..part.handled].last().map(|last| Checkpoint {
-                shard: part.feed_id(),
-                generation: part.generation,
-                offset: part.offset + part.handled as u64,
-                checksum: last.checksum(),
-            }));
+
+            if let Some(last) = part.items[..part.handled].last() {
+                reached.push(Checkpoint {
+                    shard: part.feed_id(),
+                    generation: part.generation,
+                    offset: part.offset + part.handled as u64,
+                    checksum: last.checksum(),
+                });
+            }
         }
+
         let transaction = Arc::into_inner(transaction.0);
         if has_failed {
             // Dropping it closes the connection, on which a cancelled statement may still run.
             return Ok(false);
         }
+
         let kept = || Failure::message("the handler has kept its transaction after it returned");
-        within(
-            definition,
-            commit(transaction.ok_or_else(kept)?, names, &reached),
-        )
-        .await?;
+        let transaction = transaction.ok_or_else(kept)?;
+        within(definition, commit(transaction, names, &reached)).await?;
         Ok(true)
     }
 
@@ -248,12 +264,13 @@ impl Database {
         &self,
         definition: &Definition,
         partitions: usize,
-        [entity_type, projection]: [&str; 2],
+        names: Names<'_>,
         parts: &[Part],
     ) -> Result<(PostgresTransaction, Vec<Checkpoint>), PostgresError> {
         let open = || async {
             let size = definition.concurrency.saturating_mul(partitions);
             let mut pool = PostgresPool::open(&self.postgres, size, LOCK_TIMEOUT).await?;
+
             // The limit releases the locks of a frozen node, but a handler may wait as long.
             let idle = (definition.attempt_timeout.as_millis() + 1_000).min(i32::MAX as u128);
             pool.on_begin(&format!(
@@ -261,27 +278,35 @@ impl Database {
             ));
             // The offsets must be read as they are once their locks are held.
             pool.on_begin("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
+
             pool.create_table("greenroom_projection_offsets", SCHEMA_SQL)
                 .await?;
             Ok::<_, PostgresError>(pool)
         };
         let transaction = self.pool.get_or_try_init(open).await?.begin().await?;
-        let shards: Vec<i64> = parts.iter().map(|it| it.feed_id().cast_signed()).collect();
-        let items = parts.iter().flat_map(|it| &it.items);
+
+        let shards: Vec<i64> = parts
+            .iter()
+            .map(|part| part.feed_id().cast_signed())
+            .collect();
+        let items = parts.iter().flat_map(|part| &part.items);
         let origins = items
-            .flat_map(|it| &it.provenance)
-            .flat_map(|it| &it.origins);
-        let origins: BTreeSet<_> = origins.map(|it| it.feed_id.cast_signed()).collect();
+            .flat_map(|item| &item.provenance)
+            .flat_map(|provenance| &provenance.origins);
+        let origins: BTreeSet<_> = origins.map(|origin| origin.feed_id.cast_signed()).collect();
         let feeds: Vec<_> = shards.iter().copied().chain(origins).collect();
+
         let parameters: [(&(dyn ToSql + Sync), Type); 3] = [
-            (&entity_type, Type::TEXT),
-            (&projection, Type::TEXT),
+            (&names.entity_type, Type::TEXT),
+            (&names.projection, Type::TEXT),
             (&shards, Type::INT8_ARRAY),
         ];
         let mut selection = parameters.clone();
         selection[2].0 = &feeds;
+
         let lock = transaction.query_typed(LOCK_OFFSETS, &parameters);
         let (_, rows) = try_join(lock, transaction.query_typed(SELECT_OFFSETS, &selection)).await?;
+
         let mut checkpoints = Vec::new();
         for row in rows {
             let column = |index: usize| row.try_get(index).map(i64::cast_unsigned);
@@ -303,6 +328,7 @@ async fn resume(
     checkpoint: Checkpoint,
 ) -> Result<(), Refusal> {
     shard.check_lease()?;
+
     let offset = checkpoint.offset_in(part);
     let mut is_valid = checkpoint.generation <= part.generation && offset <= part.feed.end;
     if is_valid && offset > part.feed.start {
@@ -311,6 +337,7 @@ async fn resume(
             .iter()
             .all(|item| item.checksum() == checkpoint.checksum);
     }
+
     part.is_verified = is_valid;
     if !is_valid {
         return Err(Refusal::failed(
@@ -319,30 +346,35 @@ async fn resume(
              the projection",
         ));
     }
+
     part.offset = part.or_imported(offset);
     Ok(())
 }
 
 async fn commit(
     transaction: PostgresTransaction,
-    [entity_type, projection]: [&str; 2],
+    names: Names<'_>,
     reached: &[Checkpoint],
 ) -> Result<(), PostgresError> {
     let column = |get: fn(&Checkpoint) -> u64| -> Vec<i64> {
-        reached.iter().map(|it| get(it).cast_signed()).collect()
+        reached
+            .iter()
+            .map(|checkpoint| get(checkpoint).cast_signed())
+            .collect()
     };
-    let shards = column(|it| it.shard);
-    let generations = column(|it| it.generation);
-    let offsets = column(|it| it.offset);
-    let checksums = column(|it| it.checksum);
+    let shards = column(|checkpoint| checkpoint.shard);
+    let generations = column(|checkpoint| checkpoint.generation);
+    let offsets = column(|checkpoint| checkpoint.offset);
+    let checksums = column(|checkpoint| checkpoint.checksum);
     let parameters: [(&(dyn ToSql + Sync), Type); 6] = [
-        (&entity_type, Type::TEXT),
-        (&projection, Type::TEXT),
+        (&names.entity_type, Type::TEXT),
+        (&names.projection, Type::TEXT),
         (&shards, Type::INT8_ARRAY),
         (&generations, Type::INT8_ARRAY),
         (&offsets, Type::INT8_ARRAY),
         (&checksums, Type::INT8_ARRAY),
     ];
+
     // This also fails if the handler has ignored an error, after which COMMIT would roll back
     // without one.
     transaction.query_typed(UPDATE_OFFSETS, &parameters).await?;

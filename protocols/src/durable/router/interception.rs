@@ -34,6 +34,7 @@ pub(crate) fn offer(interceptor: &Interceptor, name: &str, key: &str, request: &
         Some(Request::Deliver(delivery, _)) => Content::Delivery(delivery.clone()),
         _ => return false,
     };
+
     interceptor(InterceptedAttempt {
         entity_type: name.to_owned(),
         key: key.to_owned(),

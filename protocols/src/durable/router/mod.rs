@@ -64,6 +64,24 @@ pub(crate) struct Unanswered {
     pub(crate) is_unknown: bool,
 }
 
+impl Unanswered {
+    /// Returns the result of an attempt that has had no effect.
+    const fn without_effect(refusal: Refusal) -> Self {
+        Self {
+            refusal,
+            is_unknown: false,
+        }
+    }
+
+    /// Returns the result of an attempt that may have taken effect.
+    const fn unknown(refusal: Refusal) -> Self {
+        Self {
+            refusal,
+            is_unknown: true,
+        }
+    }
+}
+
 impl Router {
     pub(crate) fn new(sharding: &Sharding) -> Self {
         Self {
@@ -120,10 +138,13 @@ impl Router {
         if let Some(entity) = get() {
             return entity;
         }
+
+        // Another task may add the actors while this one waits for the lock.
         let _starting = self.starting.lock().await;
         if let Some(entity) = get() {
             return entity;
         }
+
         let client = Box::pin(self.sharding.sharded_client::<SmolStr, M>(name)).await?;
         let entity = client.get(&key.into());
         self.add_actors(name, client);
@@ -138,7 +159,7 @@ impl Router {
         timeout: Duration,
         request: impl FnOnce(Response<T>) -> M,
     ) -> impl Future<Output = Result<T, Unanswered>> {
-        let interceptor = self.interceptor.get().map(|it| &**it);
+        let interceptor = self.interceptor.get().map(|boxed| &**boxed);
         self.ask_with(interceptor, name, key, timeout, request)
     }
 
@@ -150,44 +171,46 @@ impl Router {
         timeout: Duration,
         request: impl FnOnce(Response<T>) -> M,
     ) -> Result<T, Unanswered> {
-        let unanswered = |refusal, is_unknown| Unanswered {
-            refusal,
-            is_unknown,
-        };
-        let entity = self
-            .find::<M>(name, key)
-            .await
-            .map_err(|error| match error {
+        let entity = self.find::<M>(name, key).await.map_err(|error| {
+            let refusal = match error {
                 KeyedActorError::Spawn(SpawnError::ShuttingDown | SpawnError::Stopped) => {
-                    unanswered(Refusal::Unavailable(error.to_string()), false)
+                    Refusal::Unavailable(error.to_string())
                 }
-                error => unanswered(Refusal::failed(error), false),
-            })?;
+                error => Refusal::failed(error),
+            };
+            Unanswered::without_effect(refusal)
+        })?;
+
         let mut is_intercepted = false;
         let ask = entity.ask(|reply| {
             let request = request(reply);
-            is_intercepted = interceptor.is_some_and(|it| offer(it, name, key, &request));
+            if let Some(interceptor) = interceptor {
+                is_intercepted = offer(interceptor, name, key, &request);
+            }
             request
         });
         if is_intercepted {
             let refusal = Refusal::Unavailable("the attempt is delayed".to_owned());
-            return Err(unanswered(refusal, true));
+            return Err(Unanswered::unknown(refusal));
         }
+
         let moved = pin!(self.sharding.reassigned(name, key));
         let error = match select(ask.timeout(timeout), moved).await {
             Either::Left((Ok(Ok(reply)), _)) => return Ok(reply),
             Either::Left((Ok(Err(refusal)), _)) => {
                 let is_unknown = matches!(refusal, Refusal::Unavailable(_));
-                return Err(unanswered(refusal, is_unknown));
+                return Err(Unanswered {
+                    refusal,
+                    is_unknown,
+                });
             }
             Either::Left((Err(error), _)) => error,
             Either::Right(_) => {
-                return Err(unanswered(
-                    Refusal::Unavailable("the entity has moved".to_owned()),
-                    true,
-                ));
+                let refusal = Refusal::Unavailable("the entity has moved".to_owned());
+                return Err(Unanswered::unknown(refusal));
             }
         };
+
         let refusal = match error {
             AskError::Full | AskError::Shed | AskError::Displaced => {
                 Refusal::Overloaded(error.to_string())
@@ -198,9 +221,9 @@ impl Router {
             }
             _ => Refusal::Unavailable(error.to_string()),
         };
-        Err(unanswered(
+        Err(Unanswered {
             refusal,
-            error.outcome() == greenroom::Outcome::Unknown,
-        ))
+            is_unknown: error.outcome() == greenroom::Outcome::Unknown,
+        })
     }
 }

@@ -72,6 +72,13 @@ impl Default for Permits {
     }
 }
 
+/// When an entity that has no updates answers a request.
+#[derive(Clone, Copy)]
+enum Respond {
+    OnChange,
+    Immediately,
+}
+
 /// The task of one poll.
 struct SharedPoll {
     runtime: EntityRuntime,
@@ -97,8 +104,9 @@ impl EntityRuntime {
     pub(crate) async fn poll_entity(&self, entity: EntityId, after: Option<u64>) -> Answer {
         let mut receiver = self.join_poll(entity, after);
         let answer = receiver.wait_for(Option::is_some).await;
+
         let stopped = || Err(CommandError::Unavailable("the node has stopped".to_owned()));
-        let answer = answer.ok().and_then(|it| it.clone());
+        let answer = answer.ok().and_then(|answer| answer.clone());
         answer.unwrap_or_else(stopped)
     }
 
@@ -108,6 +116,7 @@ impl EntityRuntime {
         if let Some(answer) = polled.open.get(&after) {
             return answer.subscribe();
         }
+
         let (answer, receiver) = watch::channel(None);
         polled.open.insert(after, answer.clone());
         polled.tasks += 1;
@@ -118,6 +127,7 @@ impl EntityRuntime {
             answer,
             permits: Arc::clone(&polled.permits),
         };
+
         // A runtime that has shut down drops the task at once, which takes the lock.
         drop(entities);
         self.system().spawn_task(poll.run());
@@ -132,8 +142,9 @@ impl SharedPoll {
             let text = format!("the subscription has had no answer for {limit:?}");
             Some(Err(CommandError::Unavailable(text)))
         });
+
         // First, so that a subscriber that asks again does not get the same answer.
-        self.close_if(|| true);
+        self.close();
         self.answer.send_replace(answer);
     }
 
@@ -141,41 +152,51 @@ impl SharedPoll {
     async fn fetch(&self) -> Option<Answer> {
         let (name, key) = &self.entity;
         let check_at = Instant::now() + POLL_TIMEOUT;
+
         let _state = match self.after {
             None => Some(self.acquire(&self.permits.state).await?),
             Some(_) => None,
         };
         let _any = self.acquire(&self.permits.any).await?;
+
         let remaining = check_at.saturating_duration_since(Instant::now());
         if self.after.is_some() && !remaining.is_zero() {
-            let request = |reply| self.request(true, reply);
+            let request = |reply| self.request(Respond::OnChange, reply);
             let asked = self
                 .runtime
                 .router()
                 .ask(name, key, remaining, request)
                 .await;
-            match asked.map_err(|it| it.refusal) {
+            match asked.map_err(|unanswered| unanswered.refusal) {
                 Err(Refusal::Unavailable(_)) => sleep(CHECK_DELAY).await,
                 answer => return Some(answer.map_err(Into::into)),
             }
         }
+
         let shard = self.runtime.sharding().shard_of(key);
         let shard = &self.runtime.shared.polls.shards[shard as usize];
         let _shard = self.acquire(shard).await?;
+
         // A later subscriber must see the commands that reply while this request is on its way.
         self.close_if(|| self.after.is_none());
+
         let target = Target {
             runtime: Some(self.runtime.clone()),
             key: Ok(key.into()),
         };
-        let request = |_: &_, _, reply| self.request(false, reply);
+        let request = |_: &_, _, reply| self.request(Respond::Immediately, reply);
         Some(target.call(name, DEFAULT_TIMEOUT, request).await)
     }
 
-    fn request(&self, waits: bool, reply: Response<Updates>) -> Request {
+    fn request(&self, respond: Respond, reply: Response<Updates>) -> Request {
+        let waiter = match respond {
+            Respond::OnChange => Some(self.runtime.shared.session.id),
+            Respond::Immediately => None,
+        };
+
         let follow = Follow {
             after: self.after,
-            waiter: waits.then_some(self.runtime.shared.session.id),
+            waiter,
         };
         Request::Follow(Box::new(follow), reply)
     }
@@ -189,10 +210,18 @@ impl SharedPoll {
                 () = self.answer.closed() => {}
                 permit = &mut permit => return Some(permit.expect("the semaphore is never closed")),
             }
-            if self.close_if(|| self.answer.is_closed()) {
+
+            // A subscriber may have joined since the last one left.
+            let is_abandoned = self.close_if(|| self.answer.is_closed());
+            if is_abandoned {
                 return None;
             }
         }
+    }
+
+    /// Lets no further subscriber join.
+    fn close(&self) {
+        self.close_if(|| true);
     }
 
     /// Lets no further subscriber join if `condition` holds, and returns whether it does. None can
@@ -201,7 +230,11 @@ impl SharedPoll {
         let mut entities = self.runtime.shared.polls.entities.lock();
         let polled = entities.get_mut(&self.entity);
         let open = &mut polled.expect("an entity is listed while it has tasks").open;
-        let is_listed = (open.get(&self.after)).is_some_and(|it| it.same_channel(&self.answer));
+
+        // Once this poll is closed, a later one can be listed at the same position.
+        let listed = open.get(&self.after);
+        let is_listed = listed.is_some_and(|answer| answer.same_channel(&self.answer));
+
         let holds = condition();
         if holds && is_listed {
             open.remove(&self.after);
@@ -212,7 +245,8 @@ impl SharedPoll {
 
 impl Drop for SharedPoll {
     fn drop(&mut self) {
-        self.close_if(|| true);
+        self.close();
+
         let mut entities = self.runtime.shared.polls.entities.lock();
         if let Some(polled) = entities.get_mut(&self.entity) {
             polled.tasks -= 1;

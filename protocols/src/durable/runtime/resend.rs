@@ -48,11 +48,13 @@ impl Target {
         let key = self
             .key
             .as_ref()
-            .map_err(|it| CommandError::Invalid(it.clone()))?;
+            .map_err(|error| CommandError::Invalid(error.clone()))?;
         let no_runtime =
             || CommandError::Unavailable("a unit test has no other entities".to_owned());
         let runtime = self.runtime.as_ref().ok_or_else(no_runtime)?;
-        let timeout = Deadline::current().map_or(timeout, |it| it.remaining().min(timeout));
+
+        let timeout =
+            Deadline::current().map_or(timeout, |deadline| deadline.remaining().min(timeout));
         let started_at = Instant::now();
         let mut retry = Retry::new(RESEND_DELAYS, runtime.system());
         let mut remaining = timeout;
@@ -60,15 +62,16 @@ impl Target {
         let mut cause = None;
         let mut epoch = 0;
         let mut replaces_outdated = false;
+
         while !remaining.is_zero() {
-            let attempt = runtime.router().ask(entity_type, key, remaining, |it| {
+            let attempt = runtime.router().ask(entity_type, key, remaining, |reply| {
                 epoch = epoch.max(runtime.sharding().last_epoch(entity_type, key).unwrap_or(0));
                 let attempt = Attempt {
                     remaining,
                     epoch,
                     replaces_outdated: take(&mut replaces_outdated),
                 };
-                request(runtime, attempt, it)
+                request(runtime, attempt, reply)
             });
             let Unanswered {
                 refusal,
@@ -77,6 +80,7 @@ impl Target {
                 Ok(reply) => return Ok(reply),
                 Err(unanswered) => unanswered,
             };
+
             was_unknown |= is_unknown;
             remaining = timeout.saturating_sub(started_at.elapsed());
             match refusal {
@@ -91,18 +95,22 @@ impl Target {
                 Refusal::Failed(text) if is_unknown => return Err(CommandError::Unknown(text)),
                 refusal => return Err(refusal.into()),
             }
+
             // An attempt that merely ran out of time says less than the one before it.
             if cause.is_none() || !remaining.is_zero() {
                 cause = Some(refusal.text().to_owned());
             }
+
             sleep(retry.next_delay().min(remaining)).await;
             remaining = timeout.saturating_sub(started_at.elapsed());
         }
+
         let cause =
             cause.unwrap_or_else(|| "the timeout is zero or the deadline has passed".to_owned());
-        Err(match was_unknown {
-            true => CommandError::Unknown(cause),
-            false => CommandError::Unavailable(cause),
-        })
+        if was_unknown {
+            Err(CommandError::Unknown(cause))
+        } else {
+            Err(CommandError::Unavailable(cause))
+        }
     }
 }

@@ -64,13 +64,19 @@ impl Session {
     pub(crate) fn open(self: &Arc<Self>, timeout: Duration) -> OpenCall {
         let now = self.started_at.elapsed();
         let mut calls = self.calls.lock();
-        if let Some(resent) = calls.resent.take_if(|it| it.latest_deadline < millis(now)) {
+
+        if let Some(resent) = calls.resent
+            && resent.latest_deadline < millis(now)
+        {
+            calls.resent = None;
             calls.passed_deadline = resent.latest_deadline;
         }
+
         let number = calls.next;
         calls.next += 1;
         calls.open.insert(number);
-        let resent = calls.resent.map(|it| it.lowest_number);
+
+        let resent = calls.resent.map(|resent| resent.lowest_number);
         let unfinished = [calls.open.first().copied(), resent];
         OpenCall {
             session: Arc::clone(self),
@@ -93,6 +99,8 @@ impl Drop for OpenCall {
         let id = self.id;
         let mut calls = self.session.calls.lock();
         calls.open.remove(&id.number);
+
+        // One of its attempts may still be on its way.
         if self.attempts > 1 {
             let resent = calls.resent.get_or_insert(Resent {
                 lowest_number: id.number,
@@ -113,15 +121,19 @@ mod tests {
         let session = Session::new(7);
         let timeout = Duration::from_secs(5);
         let finished = || <(u64, u64)>::from(session.open(timeout).finished);
+
         let first = session.open(timeout);
         let mut second = session.open(timeout);
         assert_eq!(finished(), (0, 0));
+
         drop(first);
         assert_eq!(finished(), (1, 0));
+
         second.attempts = 2;
         drop(second);
         tokio::time::advance(timeout).await;
         assert_eq!(finished(), (1, 0));
+
         tokio::time::advance(Duration::from_millis(1)).await;
         assert_eq!(finished(), (5, 5_000));
     }

@@ -26,8 +26,9 @@ impl WaitingPolls {
                  entity's node; subscribe to fewer, add nodes, or use a projection"
             ))),
             None => {
+                sessions.retain(|_, count| count.strong_count() > 0);
+
                 let count = Arc::new(());
-                sessions.retain(|_, it| it.strong_count() > 0);
                 sessions.insert(session, Arc::downgrade(&count));
                 Ok(count)
             }
@@ -46,8 +47,10 @@ mod tests {
         let mut admitted: Vec<_> = (0..MAX_WAITING_POLLS).map(admit).collect();
         assert!(matches!(polls.admit(1), Err(Refusal::Overloaded(_))));
         assert!(polls.admit(2).is_ok());
+
         admitted.pop();
         assert!(polls.admit(1).is_ok());
+
         drop(admitted);
         assert!(polls.admit(3).is_ok());
         assert_eq!(polls.0.lock().len(), 1);

@@ -35,6 +35,7 @@ impl Audit {
         if self.rng.random_bool(0.05) {
             return Err(Failure::message("it fails for now"));
         }
+
         self.items.push(item);
         Ok(())
     }
@@ -47,24 +48,29 @@ impl Audit {
     /// Compares the items of the entity `key` with its `log`.
     fn check(&self, node: &TestNode, key: u32, log: &[Entry]) {
         let mut previous = 0;
-        for item in self.items.iter().filter(|it| it.key == key) {
+        for item in self.items.iter().filter(|item| item.key == key) {
             // A new owner continues at the stored cursor, which can be behind.
             let is_repeat = node.is_fenced && item.number <= previous;
             let is_expected = is_repeat || item.number == previous + 1;
             assert!(is_expected, "{item:?} must not follow item {previous}");
+
             let entry = log[item.number as usize - 1].clone();
             assert_eq!(item.change, Change::Event(entry));
+
             node.count("repeated item", is_repeat);
             previous = item.number;
         }
+
         assert_eq!(previous, log.len() as u64, "the last item of {key}");
     }
 }
 
 fn auditing(audit: Arc<Mutex<Audit>>) -> Projection<Recorder> {
     let handler = move |item: FeedItem<Recorder>| {
-        let (key, number) = (item.key, item.number);
+        let key = item.key;
+        let number = item.number;
         let result = audit.lock().begin(item);
+
         let audit = Arc::clone(&audit);
         async move {
             sleep(ms(number % 4)).await;
@@ -82,6 +88,7 @@ fn forwarded(key: u32, entry: &Entry) -> Option<Letter> {
     let Action::Note(id) = entry.action else {
         return None;
     };
+
     Some(Letter {
         id,
         to: (key + 1) % KEYS,
@@ -115,6 +122,7 @@ impl Auditor<'_> {
     async fn call_and_wait(&self, step: Step) {
         let key = step.key;
         let number = self.node.call(step).await;
+
         if self.projection.wait_for(&key, ms(100)).await.is_ok() {
             let finished = self.audit.lock().finished.get(&key).copied();
             assert!(finished >= Some(number), "waited for {number} of {key}");
@@ -127,9 +135,11 @@ impl Auditor<'_> {
         for _ in 0..2 {
             sleep(ms(600)).await;
             self.control(ProjectionAction::Pause).await;
+
             let starts = self.audit.lock().starts;
             sleep(ms(600)).await;
             assert_eq!(self.audit.lock().starts, starts, "it is paused");
+
             self.control(ProjectionAction::Resume).await;
         }
     }
@@ -143,10 +153,14 @@ impl Auditor<'_> {
 
 /// Waits until `projection` has stored its cursors at the end, and returns the deleted items.
 async fn catch_up(projection: &ProjectionRef<Recorder>) -> u64 {
-    let is_done = async || matches!(projection.status().await, Ok(Some(it)) if it.remaining == 0);
+    let is_done = async || {
+        let status = projection.status().await;
+        matches!(status, Ok(Some(status)) if status.remaining == 0)
+    };
     WAIT.until("the projection catches up", is_done).await;
+
     let status = projection.status().await.expect("the store answers");
-    status.map_or(0, |it| it.deleted)
+    status.map_or(0, |status| status.deleted)
 }
 
 async fn scenario(node: &TestNode, rng: &mut SeededRng) {
@@ -156,6 +170,7 @@ async fn scenario(node: &TestNode, rng: &mut SeededRng) {
             .backoff(Backoff::exponential(ms(5)..=ms(20)));
         node.runtime.project(projection).expect("it is valid")
     };
+
     let audit = Arc::new(Mutex::new(Audit {
         rng: SeededRng::new(rng.next_u64()),
         items: Vec::new(),
@@ -168,6 +183,7 @@ async fn scenario(node: &TestNode, rng: &mut SeededRng) {
         projection: start(auditing(Arc::clone(&audit))),
         audit,
     };
+
     let script = (0..100).map(|id| Step::random(rng, Action::Note(id)));
     let calls = join_all(script.map(|step| auditor.call_and_wait(step)));
     join(calls, auditor.pause_twice()).await;
@@ -176,12 +192,18 @@ async fn scenario(node: &TestNode, rng: &mut SeededRng) {
     node.settle().await;
     catch_up(&forward).await;
     node.settle().await;
+
     let deleted = catch_up(&auditor.projection).await;
     node.count("trimmed feed", deleted > 0);
+
     let logs = node.logs().await;
     for (key, log) in (0..KEYS).zip(&logs) {
         auditor.audit.lock().check(node, key, log);
-        let expected: Vec<_> = log.iter().filter_map(|it| forwarded(key, it)).collect();
+
+        let expected: Vec<_> = log
+            .iter()
+            .filter_map(|entry| forwarded(key, entry))
+            .collect();
         let actual = received(&logs[((key + 1) % KEYS) as usize], key);
         assert_eq!(actual, expected, "the letters for the events of {key}");
     }
@@ -192,7 +214,8 @@ fn projections_miss_and_reorder_nothing_under_random_faults() {
     let config = DurableConfig::default()
         .snapshot_interval(5)
         .event_retention(ms(20));
+
     let coverage = for_nodes(0..4, &config, &scenario);
-    coverage.require(["short page", "fenced write", "repeated item"].map(|it| (it, 1)));
-    coverage.require(["wait", "trimmed feed"].map(|it| (it, 1)));
+    coverage.require(["short page", "fenced write", "repeated item"].map(|case| (case, 1)));
+    coverage.require(["wait", "trimmed feed"].map(|case| (case, 1)));
 }

@@ -49,6 +49,7 @@ impl StoredShard {
             return;
         }
         assert_eq!(write.sequence, self.sequence + 1, "writes must have no gap");
+
         for keys in &write.deleted_ranges {
             self.records.retain(|key, _| !keys.contains(key));
         }
@@ -71,6 +72,7 @@ impl StoredShard {
                 .or_default()
                 .extend(&write.appended);
         }
+
         self.sequence = write.sequence;
         self.writes.push(write.clone());
     }
@@ -80,11 +82,12 @@ impl StoredShard {
         let entries = self
             .records
             .range(queue)
-            .map(|(_, it)| decode::<Queued>(it));
+            .map(|(_, value)| decode::<Queued>(value));
         let messages = entries.filter(|entry| match entry {
             Ok(Queued::Message { to, .. }) => to.destination != Destination::Cleanup,
             _ => false,
         });
+
         messages.count() + self.records.range(ShardKey::parked()).count()
     }
 }
@@ -153,14 +156,17 @@ impl Contents {
         if self.faults == Faults::ErrorsAndFencing && self.happens("fenced write", probability) {
             self.owners.remove(&write.shard);
         }
+
         if self.owners.get(&write.shard) != Some(&write.owner) {
             return Err(Rejection::Fenced(write.owner.epoch));
         }
+
         let is_early = write.sequence > stored + 1;
         self.coverage.add("overtaking write", u64::from(is_early));
         if is_early {
             return Err(Rejection::Gap(stored));
         }
+
         self.coverage.add("repeated write", u64::from(is_repeat));
         self.written_keys
             .extend(write.inserts.iter().map(|(key, _)| key.clone()));
@@ -170,14 +176,18 @@ impl Contents {
 
     /// Returns a page that has at least `min_len` records, unless it is complete.
     fn read(&mut self, scan: &Scan, min_len: usize) -> Page {
-        let limit = match self.happens("short page", 0.3) {
-            true => scan.limit.min(min_len + self.rng.random_below(3) as usize),
-            false => scan.limit,
+        let is_short = self.happens("short page", 0.3);
+        let limit = if is_short {
+            scan.limit.min(min_len + self.rng.random_below(3) as usize)
+        } else {
+            scan.limit
         };
+
         let shard = self.shards.entry(scan.shard).or_default();
         let records = shard.records.range(scan.keys.start.clone()..);
         let records = records.take_while(|(key, _)| **key < scan.keys.end);
         let mut records = records.map(|(key, value)| (key.clone(), value.clone()));
+
         Page {
             sequence: shard.sequence,
             records: records.by_ref().take(limit).collect(),
@@ -196,6 +206,7 @@ impl FaultyStore {
             written_keys: BTreeSet::new(),
             coverage: Coverage::default(),
         });
+
         Self {
             contents,
             can_pipeline: seed % 2 == 1,
@@ -224,9 +235,12 @@ impl FaultyStore {
 
     /// Returns the number of stored tasks and records of failing ones.
     pub(super) fn task_records(&self) -> usize {
-        let (contents, ranges) = (self.contents.lock(), [TaskKey::all(), TaskKey::failing()]);
-        let keys = contents.shards.values().flat_map(|it| it.records.keys());
-        keys.filter(|key| ranges.iter().any(|it| it.contains(*key)))
+        let contents = self.contents.lock();
+        let ranges = [TaskKey::all(), TaskKey::failing()];
+
+        let shards = contents.shards.values();
+        let keys = shards.flat_map(|shard| shard.records.keys());
+        keys.filter(|key| ranges.iter().any(|range| range.contains(*key)))
             .count()
     }
 
@@ -250,11 +264,12 @@ impl FaultyStore {
     async fn transmit(&self, fault: &'static str) -> Result<(), StorageError> {
         let delay = self.contents.lock().delay();
         sleep(delay).await;
+
         let is_lost = self.contents.lock().happens(fault, 0.03);
-        match is_lost {
-            true => Err(StorageError::new(fault)),
-            false => Ok(()),
+        if is_lost {
+            return Err(StorageError::new(fault));
         }
+        Ok(())
     }
 }
 
@@ -290,10 +305,12 @@ impl EntityStore for FaultyStore {
     ) -> StoreFuture<'a, Result<(), Rejection>> {
         let size = size_of_call(writes);
         assert!(size <= MAX_WRITE_SIZE, "a call has {size} bytes");
+
         if self.contents.lock().faults == Faults::WriteOutage {
             return Box::pin(async { Err(StorageError::new("outage")) });
         }
-        self.call(move |contents| writes.iter().map(|it| contents.write(it)).collect())
+
+        self.call(move |contents| writes.iter().map(|write| contents.write(write)).collect())
     }
 
     fn read<'a>(&'a self, _: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page> {

@@ -11,9 +11,10 @@ fn random_letter(rng: &mut SeededRng, id: u64) -> Letter {
     Letter {
         id,
         to: random_key(rng),
-        failures: match rng.random_bool(0.1) {
-            true => 1 + rng.random_below(3),
-            false => 0,
+        failures: if rng.random_bool(0.1) {
+            1 + rng.random_below(3)
+        } else {
+            0
         },
         is_poison: rng.random_bool(0.04),
     }
@@ -24,7 +25,8 @@ fn sent(log: &[Entry], to: u32) -> Vec<Letter> {
     let mut sent = Vec::<Letter>::new();
     for entry in log {
         if let Action::Send(letters) = &entry.action {
-            sent.extend(letters.iter().filter(|it| it.to == to && !it.is_poison));
+            let letters = letters.iter().filter(|letter| letter.to == to);
+            sent.extend(letters.filter(|letter| !letter.is_poison));
         }
     }
     sent
@@ -46,8 +48,10 @@ async fn scenario(node: &TestNode, rng: &mut SeededRng) {
         let letters = ids.map(|id| random_letter(rng, id)).collect();
         script.push(Step::random(rng, Action::Send(letters)));
     }
+
     node.play(script).await;
     node.settle().await;
+
     let logs = node.logs().await;
     for from in 0..KEYS {
         for to in 0..KEYS {
@@ -65,6 +69,8 @@ fn messages_arrive_once_and_in_order_under_random_faults() {
         .max_concurrent_recipients(2)
         .max_attempts(2)
         .backoff(Backoff::exponential(ms(5)..=ms(20)));
+
     let coverage = for_nodes(0..4, &config, &scenario);
-    coverage.require(["lost response", "fenced write", "retried", "discarded"].map(|it| (it, 1)));
+    let cases = ["lost response", "fenced write", "retried", "discarded"];
+    coverage.require(cases.map(|case| (case, 1)));
 }

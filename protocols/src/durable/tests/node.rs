@@ -72,6 +72,7 @@ pub(super) fn for_nodes(
             let node = TestNode::start(&system, seed, config.clone()).await;
             let mut rng = SeededRng::new(!seed);
             scenario(&node, &mut rng).await;
+
             let mut coverage = node.coverage.take();
             coverage += node.store.coverage();
             coverage
@@ -107,12 +108,15 @@ async fn start_sharding(system: &System) -> Sharding {
     let network = MemoryNetwork::default();
     let node = Node::builder("shards", "shards").with_network(&network);
     let node = node.start(system).await.expect("the node starts");
+
     let storage = MemoryStorage::with_disk(&MemoryDisk::default());
     let journals = JournalStore::open(system, "journals", storage).await;
     let journal = journals.expect("the store opens").journal("shards");
+
     let log = ReplicatedLog::<ShardMap<MemberId>>::builder(&node, "shards");
     let log = log.initial_member("shards".parse().expect("valid name"), MemberKind::Voter, "");
     let log = log.start(system, journal).await.expect("the log starts");
+
     let config = ShardingConfig::default().shard_count(SHARDS);
     let sharding = Sharding::builder(&node, "region").config(config);
     let sharding = sharding.coordinator_log(&log).start(system).await;
@@ -124,9 +128,11 @@ impl TestNode {
     async fn start(system: &System, seed: u64, config: DurableConfig) -> Self {
         let store = Arc::new(FaultyStore::new(seed));
         let runtime = start_runtime(system, &store).await;
+
         let recorder = Recorder::default();
         let started = runtime.start::<Recorder>(config, move |_| recorder.clone());
         started.await.expect("the name is free");
+
         let node = Self {
             runtime,
             is_fenced: seed % 2 == 1,
@@ -135,10 +141,13 @@ impl TestNode {
             coverage: RefCell::default(),
         };
         node.logs().await;
-        node.store.set_faults(match node.is_fenced {
-            true => Faults::ErrorsAndFencing,
-            false => Faults::Errors,
-        });
+
+        let faults = if node.is_fenced {
+            Faults::ErrorsAndFencing
+        } else {
+            Faults::Errors
+        };
+        node.store.set_faults(faults);
         node
     }
 
@@ -155,18 +164,21 @@ impl TestNode {
     /// Makes the call of `step`, checks that its reply is durable, and returns that.
     pub(super) async fn call(&self, step: Step) -> u64 {
         sleep(step.delay).await;
+
         let entity = self.runtime.entities::<Recorder>().get(&step.key);
         let mut call = entity.call_command::<u64>(step.action.clone());
         if let Some(id) = step.request_id {
             call = call.request_id(id);
         }
         let number = call.timeout(CALL_TIMEOUT).await.expect("a reply");
+
         let key = step.key;
         let event = EntityKeys(&key.to_string()).event(number);
         assert!(
             self.store.has_written(&event),
             "event {number} of {key} must be stored before its reply"
         );
+
         let mut acknowledged = self.acknowledged.borrow_mut();
         let earlier = acknowledged.insert((key, number), step.action);
         assert_eq!(earlier, None, "event {number} of {key} must be unique");
@@ -214,6 +226,7 @@ impl TestNode {
     /// Stops the faults, and waits until no message or timer is left in the store or in memory.
     pub(super) async fn settle(&self) {
         self.store.set_faults(Faults::None);
+
         let is_settled = async || {
             self.resolve_parked().await;
             self.store.undelivered() == 0 && self.is_idle()
@@ -224,10 +237,8 @@ impl TestNode {
 
     fn is_idle(&self) -> bool {
         let registered = self.runtime.registered(Recorder::NAME);
-        registered
-            .expect("it is hosted")
-            .engine
-            .read(Engine::is_idle)
+        let registered = registered.expect("it is hosted");
+        registered.engine.read(Engine::is_idle)
     }
 
     /// Returns the log of each entity, and checks that they have each acknowledged call once.
@@ -238,6 +249,7 @@ impl TestNode {
             let entity = self.runtime.entities::<Recorder>().get(&key);
             let call = entity.call_command::<Vec<Entry>>(Action::Read);
             let log: Vec<Entry> = call.timeout(CALL_TIMEOUT).await.expect("a reply");
+
             for (number, entry) in (1_u64..).zip(&log) {
                 if !matches!(entry.action, Action::Receive { .. } | Action::Ring(_)) {
                     calls.insert((key, number), entry.action.clone());
@@ -245,6 +257,7 @@ impl TestNode {
             }
             logs.push(log);
         }
+
         let acknowledged = self.acknowledged.borrow();
         assert_eq!(calls, *acknowledged, "each call must take effect once");
         logs

@@ -80,6 +80,7 @@ impl Recorder {
         let mut attempts = self.attempts.lock();
         let count = attempts.entry(letter.id).or_default();
         *count += 1;
+
         if letter.is_poison {
             Err(Failure::message(POISON))
         } else if *count <= letter.failures {
@@ -105,6 +106,7 @@ impl Recorder {
                 if let Some(period) = alarm.period {
                     schedule = schedule.every(Duration::from_millis(period));
                 }
+
                 let outgoing = context.set_timer(&alarm.name, schedule);
                 outgoing.call_command::<()>(Action::Ring(alarm.clone()));
             }
@@ -150,11 +152,13 @@ impl DurableEntity for Recorder {
         if action == Action::Read {
             return Output::new(Self::REPLY_VERSION, context.state(), None);
         }
+
         // This exceeds the time slice of a delivery, so that the rest of its batch is returned.
         if matches!(&action, Action::Receive { letter, .. } if letter.id.is_multiple_of(41)) {
             sleep(Duration::from_millis(120)).await;
         }
         self.perform(&action, context)?;
+
         let now = unix_millis(context.now());
         let tick = context.tick().map(|tick| LoggedTick {
             due: unix_millis(tick.due),

@@ -35,15 +35,16 @@ impl Model<'_> {
                 had_task,
             } => {
                 let earlier = self.latest.insert(name, job).flatten();
-                let earlier = earlier.filter(|it| self.without_outcome.contains(&it.id));
+                let earlier = earlier.filter(|job| self.without_outcome.contains(&job.id));
                 if had_task {
-                    self.cancelled
-                        .insert(earlier.expect("the task has not ended").id);
+                    let earlier = earlier.expect("the task has not ended");
+                    self.cancelled.insert(earlier.id);
                 } else {
-                    let is_queued = earlier.is_none_or(|it| it.is_handled_late);
+                    let is_queued = earlier.is_none_or(|job| job.is_handled_late);
                     assert!(is_queued, "{earlier:?} must still be pending");
                 }
-                self.without_outcome.extend(job.map(|it| it.id));
+
+                self.without_outcome.extend(job.map(|job| job.id));
             }
             Entry::End(job, outcome) => {
                 assert!(
@@ -57,6 +58,7 @@ impl Model<'_> {
 
     fn check_outcome(&mut self, job: Job, outcome: &Result<u64, TaskError>) {
         let attempts = self.check_attempts(job);
+
         if self.cancelled.contains(&job.id) {
             let Err(TaskError::Cancelled { may_have_run }) = *outcome else {
                 panic!("{job:?} must be cancelled, but has {outcome:?}");
@@ -65,11 +67,13 @@ impl Model<'_> {
                 may_have_run || attempts == 0,
                 "the attempt of {job:?} must be reported"
             );
+
             self.coverage
                 .add("cancelled early", u64::from(!may_have_run));
             self.coverage.add("cancelled late", u64::from(attempts > 0));
             return;
         }
+
         let (case, expected) = match (job.failures >= MAX_ATTEMPTS, job.refuses) {
             (true, _) => ("exhausted", Err(TaskError::Exhausted("down".to_owned()))),
             (false, true) => ("refused", Err(TaskError::Refused("no".to_owned()))),
@@ -86,16 +90,19 @@ impl Model<'_> {
             return 0;
         };
         assert_eq!(attempts[0].1.attempt, 1, "{job:?}");
+
         for ((earlier, previous), (at, task)) in attempts.iter().zip(&attempts[1..]) {
             assert_eq!(task.idempotency_key, previous.idempotency_key, "{job:?}");
             if self.is_fenced && task.attempt == previous.attempt {
                 self.coverage.add("repeated attempt", 1);
                 continue;
             }
+
             assert_eq!(task.attempt, previous.attempt + 1, "{job:?}");
             let due = *earlier + job.duration + BACKOFF;
             assert!(*at >= due, "{job:?} must wait for its backoff");
         }
+
         let (at, last) = attempts.last().expect("an entry has an attempt");
         assert!(
             *at <= self.world.ends[&job.id],
@@ -121,10 +128,12 @@ fn random_command(rng: &mut SeededRng, id: u64) -> Command {
 async fn play(system: &System, seed: u64, faults: Faults, worker: Worker) -> Vec<Vec<Entry>> {
     let store = Arc::new(FaultyStore::new(seed));
     let runtime = start_runtime(system, &store).await;
+
     // With few slots, tasks also wait in the store.
     let config = DurableConfig::default().max_running_tasks(3);
     let started = runtime.start::<Worker>(config, move |_| worker.clone());
     started.await.expect("the name is free");
+
     let workers = runtime.entities::<Worker>();
     let read = async |key| {
         let entity = workers.get(&key);
@@ -137,7 +146,8 @@ async fn play(system: &System, seed: u64, faults: Faults, worker: Worker) -> Vec
     let mut rng = SeededRng::new(!seed);
     let calls = (0..CALLS).map(|id| {
         let entity = workers.get(&random_key(&mut rng));
-        let (delay, command) = (ms(rng.random_below(3_000)), random_command(&mut rng, id));
+        let delay = ms(rng.random_below(3_000));
+        let command = random_command(&mut rng, id);
         async move {
             sleep(delay).await;
             let call = entity.call_command::<()>(command);
@@ -145,6 +155,7 @@ async fn play(system: &System, seed: u64, faults: Faults, worker: Worker) -> Vec
         }
     });
     join_all(calls).await;
+
     store.set_faults(Faults::None);
     let engine = &runtime
         .registered(Worker::NAME)
@@ -157,6 +168,7 @@ async fn play(system: &System, seed: u64, faults: Faults, worker: Worker) -> Vec
     };
     WAIT.until("all tasks end and free their slots", is_settled)
         .await;
+
     join_all((0..KEYS).map(&read)).await
 }
 
@@ -168,15 +180,17 @@ fn tasks_end_once_and_keep_their_attempts_under_random_faults() {
         let worker = Worker::default();
         let scenario = async |system: System| play(&system, seed, faults, worker.clone()).await;
         let logs = testkit::run(seed, scenario);
+
         let calls = logs
             .iter()
             .flatten()
-            .filter(|it| matches!(it, Entry::Set { .. }));
+            .filter(|entry| matches!(entry, Entry::Set { .. }));
         assert_eq!(
             calls.count() as u64,
             CALLS,
             "each call must take effect once"
         );
+
         for log in logs {
             let mut model = Model {
                 world: &worker.0.lock(),
@@ -186,10 +200,14 @@ fn tasks_end_once_and_keep_their_attempts_under_random_faults() {
                 without_outcome: BTreeSet::new(),
                 cancelled: BTreeSet::new(),
             };
-            log.into_iter().for_each(|entry| model.replay(entry));
+            for entry in log {
+                model.replay(entry);
+            }
             assert_eq!(model.without_outcome, BTreeSet::new(), "each task must end");
         }
     });
-    coverage.require(["completed", "refused", "exhausted"].map(|it| (it, 1)));
-    coverage.require(["cancelled early", "cancelled late", "repeated attempt"].map(|it| (it, 1)));
+
+    coverage.require(["completed", "refused", "exhausted"].map(|case| (case, 1)));
+    let cases = ["cancelled early", "cancelled late", "repeated attempt"];
+    coverage.require(cases.map(|case| (case, 1)));
 }

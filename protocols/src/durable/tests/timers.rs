@@ -48,26 +48,29 @@ impl Model<'_> {
 
     fn remove(&mut self, name: &str, case: &'static str) {
         let len = self.timers.len();
-        self.timers.retain(|it| it.alarm.name != name);
+        self.timers.retain(|timer| timer.alarm.name != name);
         self.node.count(case, self.timers.len() < len);
     }
 
     fn fire(&mut self, alarm: &Alarm, entry: &Entry) {
-        let Some(index) = self.timers.iter().position(|it| it.alarm == *alarm) else {
+        let Some(index) = self.timers.iter().position(|timer| timer.alarm == *alarm) else {
             panic!("only a timer that is set may fire: {entry:?}");
         };
         let timer = self.timers.remove(index);
+
         let due = timer.due;
         assert!(entry.now >= due, "it must not fire early: {entry:?}");
         let missed = alarm.period.map_or(0, |period| (entry.now - due) / period);
         assert_eq!(entry.tick, Some(LoggedTick { due, missed }), "{entry:?}");
         self.node.count("missed tick", missed > 0);
 
-        let is_tied = |it: &Timer| it.queued_for == timer.queued_for && !it.alarm.is_poison;
+        let is_tied =
+            |other: &Timer| other.queued_for == timer.queued_for && !other.alarm.is_poison;
         let (earlier, later) = self.timers.split_at(index);
         let is_first = !earlier.iter().any(is_tied);
         assert!(is_first, "{timer:?} must not overtake any of {earlier:?}");
         self.node.count("equal due time", later.iter().any(is_tied));
+
         if let Some(period) = alarm.period
             && entry.now < alarm.until
         {
@@ -108,11 +111,15 @@ async fn scenario(node: &TestNode, rng: &mut SeededRng) {
 /// Waits for the remaining timers, and compares the log of each entity with the model.
 async fn check(node: &TestNode) {
     node.settle().await;
+
     for log in node.logs().await {
         let timers = Vec::new();
         let mut model = Model { node, timers };
-        log.iter().for_each(|entry| model.replay(entry));
-        model.timers.retain(|it| !it.alarm.is_poison);
+        for entry in &log {
+            model.replay(entry);
+        }
+
+        model.timers.retain(|timer| !timer.alarm.is_poison);
         assert!(model.timers.is_empty(), "not fired: {:?}", model.timers);
     }
 }
@@ -124,15 +131,18 @@ fn timers_fire_once_and_never_early_under_random_faults() {
         .max_concurrent_recipients(2)
         .max_attempts(2)
         .backoff(Backoff::exponential(ms(5)..=ms(20)));
+
     let coverage = for_nodes(0..4, &config, &scenario);
-    coverage.require(["lost response", "fenced write", "discarded"].map(|it| (it, 1)));
-    coverage.require(["replaced", "cancelled", "missed tick", "equal due time"].map(|it| (it, 1)));
+    coverage.require(["lost response", "fenced write", "discarded"].map(|case| (case, 1)));
+    let cases = ["replaced", "cancelled", "missed tick", "equal due time"];
+    coverage.require(cases.map(|case| (case, 1)));
 }
 
 /// The first timer fires between two slow calls, and its commit is lost. The second one waits in
 /// the mailbox until the shard has been claimed again.
 async fn lose_the_first_tick(node: &TestNode, _: &mut SeededRng) {
     node.store.set_faults(Faults::None);
+
     let due = node.now() + 1_000;
     for id in 0..2 {
         let alarm = Alarm {
@@ -151,14 +161,17 @@ async fn lose_the_first_tick(node: &TestNode, _: &mut SeededRng) {
         };
         node.call(step).await;
     }
+
     node.store.set_faults(Faults::WriteOutage);
     let fence = async {
         sleep(ms(3_000)).await;
         node.store.fence();
         node.store.set_faults(Faults::None);
     };
-    let [first, second] = [0, 1_500].map(|delay| node.block(0, ms(delay), ms(2_000)));
+    let first = node.block(0, ms(0), ms(2_000));
+    let second = node.block(0, ms(1_500), ms(2_000));
     join3(first, second, fence).await;
+
     check(node).await;
 }
 

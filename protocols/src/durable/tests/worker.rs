@@ -92,12 +92,14 @@ impl DurableEntity for Worker {
                 let had_task = context.has_task(&name);
                 if let Some(job) = job {
                     let kind = if job.is_limited { "limited" } else { "free" };
-                    let (task, key) = (context.run(&name), (job.id % 3).to_string());
+                    let task = context.run(&name);
+                    let key = (job.id % 3).to_string();
                     let started = NewTask::start::<u64>(task, kind, &key, &Command::Work(job));
                     Then::set_handler::<u64>(started.then(), &Command::End(job, Ok(u64::MAX)));
                 } else {
                     context.cancel_task(&name);
                 }
+
                 context.persist(Entry::Set {
                     name,
                     job,
@@ -106,13 +108,18 @@ impl DurableEntity for Worker {
             }
             Command::End(job, outcome) => {
                 let mut world = self.0.lock();
-                if job.is_handled_late && world.failed_handlers.insert(job.id) {
-                    return Err(Failure::message("it fails for now"));
+                if job.is_handled_late {
+                    let is_first_attempt = world.failed_handlers.insert(job.id);
+                    if is_first_attempt {
+                        return Err(Failure::message("it fails for now"));
+                    }
                 }
+
                 world.ends.insert(job.id, Instant::now());
                 context.persist(Entry::End(job, outcome));
             }
         }
+
         Output::new(Self::REPLY_VERSION, &(), None)
     }
 
@@ -130,6 +137,7 @@ impl DurableEntity for Worker {
         let Command::Work(job) = command else {
             return None;
         };
+
         Some(Box::pin(async move {
             let fails = task.attempt <= job.failures;
             let attempt = (Instant::now(), task);
@@ -139,6 +147,7 @@ impl DurableEntity for Worker {
                 .entry(job.id)
                 .or_default()
                 .push(attempt);
+
             sleep(job.duration).await;
             match (fails, job.refuses) {
                 (true, _) => Err(StepError::unknown("down")),
@@ -152,6 +161,7 @@ impl DurableEntity for Worker {
         let Command::End(_, argument) = command else {
             return Ok(false);
         };
+
         *argument = outcome.decode()?;
         Ok(true)
     }

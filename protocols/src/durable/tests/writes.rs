@@ -10,6 +10,7 @@ async fn scenario(node: &TestNode, rng: &mut SeededRng) {
     let script = (0..200).map(|id| Step::random(rng, Action::Note(id)));
     node.play(script.collect()).await;
     node.settle().await;
+
     let logs = node.logs().await;
     assert_eq!(logs.iter().map(Vec::len).sum::<usize>(), 200);
 }
@@ -18,5 +19,5 @@ async fn scenario(node: &TestNode, rng: &mut SeededRng) {
 fn calls_take_effect_once_and_before_their_replies_under_random_faults() {
     let config = DurableConfig::default().snapshot_interval(10);
     let coverage = for_nodes(0..4, &config, &scenario);
-    coverage.require(["lost request", "repeated write", "fenced write"].map(|it| (it, 1)));
+    coverage.require(["lost request", "repeated write", "fenced write"].map(|case| (case, 1)));
 }
