@@ -95,6 +95,7 @@ impl AdmissionConfig {
 
     fn validate(&self) -> Result<(), ConfigError> {
         let refuse = |key, reason: &str| Err(ConfigError::new("admission", key, reason));
+
         if self.limiter().validate().is_err() {
             let reason = format!("{:?} must start above 0 and not be empty", self.concurrency);
             return refuse("concurrency", &reason);
@@ -155,9 +156,11 @@ impl Admission {
 
     pub(super) fn configure(&self, config: &AdmissionConfig) -> Result<(), ConfigError> {
         config.validate()?;
+
         let validated = "`validate` covers the settings of the limiter and the queue";
         self.limiter.reconfigure(config.limiter()).expect(validated);
         self.queue.reconfigure(&config.queue()).expect(validated);
+
         self.config.lock().clone_from(config);
         self.apply_limit();
         Ok(())
@@ -174,7 +177,9 @@ impl Admission {
 
     /// Waits for a slot, or returns [`SagaError::Overloaded`].
     pub(super) async fn admit(self: &Arc<Self>) -> Result<Slot, SagaError> {
-        let (expected_wait, target_wait) = (self.expected_wait(), self.config.lock().target_wait);
+        let expected_wait = self.expected_wait();
+        let target_wait = self.config.lock().target_wait;
+
         let permit = match Deadline::current() {
             _ if expected_wait > target_wait => None,
             Some(deadline) if expected_wait > deadline.remaining() => None,
@@ -190,6 +195,7 @@ impl Admission {
             let retry_after = retry_after.clamp(MIN_RETRY_AFTER, MAX_HOLD);
             return Err(SagaError::Overloaded { retry_after });
         };
+
         Ok(Slot {
             admission: Arc::clone(self),
             admitted_at: Instant::now(),
@@ -206,15 +212,16 @@ impl Admission {
     }
 
     fn apply_limit(&self) {
-        let (config, mut limit) = (self.config.lock().clone(), self.limiter.limit());
-        if self
-            .mean_hold
-            .lock()
-            .is_some_and(|mean| mean < config.target_wait / FAST_DIVISOR)
-        {
+        let config = self.config.lock().clone();
+        let mut limit = self.limiter.limit();
+
+        let mean_hold = *self.mean_hold.lock();
+        let are_calls_fast = mean_hold.is_some_and(|mean| mean < config.target_wait / FAST_DIVISOR);
+        if are_calls_fast {
             let (lower, upper) = config.concurrency.into_inner();
             limit = limit.max(lower.saturating_mul(FAST_FACTOR).min(upper));
         }
+
         if limit != self.queue.occupancy().max_concurrent {
             self.queue.resize(limit).expect("the limit is not zero");
         }
@@ -243,17 +250,25 @@ impl Slot {
                 Either::Left((result, _)) => Some(result),
                 Either::Right(_) => None,
             };
-            // Only the caller's deadline makes a call give up this early. Its saga may be running.
-            let has_given_up = matches!(result, Some(Err(SagaError::Unavailable(_))));
-            let released = slot.take_if(|_| !has_given_up);
-            // The duration of a failed call says nothing about the load.
-            if let Some(slot) = released.filter(|_| !matches!(result, Some(Err(_)))) {
-                slot.record();
+
+            match &result {
+                // Only the caller's deadline makes a call give up this early. Its saga may be
+                // running.
+                Some(Err(SagaError::Unavailable(_))) => {}
+                // The duration of a failed call says nothing about the load.
+                Some(Err(_)) => *slot = None,
+                Some(Ok(_)) | None => {
+                    if let Some(slot) = slot.take() {
+                        slot.record();
+                    }
+                }
             }
+
             if let Some(result) = result {
                 return result;
             }
         }
+
         call.await
     }
 
@@ -263,11 +278,14 @@ impl Slot {
 
     /// Releases the slot, and adjusts the limit to the time for which it was held.
     pub(super) fn record(mut self) {
-        let (admission, held) = (&self.admission, self.admitted_at.elapsed().min(MAX_HOLD));
+        let admission = &self.admission;
+        let held = self.admitted_at.elapsed().min(MAX_HOLD);
+
         {
             let mut mean = admission.mean_hold.lock();
             *mean = Some((mean.unwrap_or(held) * (MEAN_SAMPLES - 1) + held) / MEAN_SAMPLES);
         }
+
         if let Some(sample) = self.sample.take() {
             admission.limiter.record(sample, Classification::Success);
         }

@@ -71,7 +71,8 @@ impl AnyDefinition {
             if let Some(wait) = &handlers.wait {
                 let name = self.graph.name_of(step);
                 let wait = run_user_code(|| Ok(wait(&*input.value)));
-                let wait = wait.map_err(|it| it.in_record(format_args!("the wait of {name:?}")))?;
+                let wait =
+                    wait.map_err(|error| error.in_record(format_args!("the wait of {name:?}")))?;
                 Arc::make_mut(&mut plan).set_wait(step, wait);
             }
         }
@@ -81,7 +82,7 @@ impl AnyDefinition {
     /// Returns whether `input` [repeats](codec::is_repeat) the `stored` one.
     pub(crate) fn is_same_input(&self, stored: &[u8], input: &[u8]) -> Result<bool, CodecError> {
         run_user_code(|| (self.is_repeat)(stored, input))
-            .map_err(|it| it.in_record("the input of a saga"))
+            .map_err(|error| error.in_record("the input of a saga"))
     }
 
     /// Returns the result or the signal of `step` that is stored as `record`.
@@ -111,9 +112,11 @@ impl AnyDefinition {
         earlier: Option<&[u8]>,
         value: &[u8],
     ) -> Result<bool, CodecError> {
-        let (check, name) = (self.steps[step].signal.as_ref(), self.graph.name_of(step));
+        let check = self.steps[step].signal.as_ref();
+        let name = self.graph.name_of(step);
+
         run_user_code(|| check.map_or(Ok(false), |check| check(earlier, value)))
-            .map_err(|it| it.in_record(format_args!("signal {name:?}")))
+            .map_err(|error| error.in_record(format_args!("signal {name:?}")))
     }
 }
 
@@ -124,8 +127,11 @@ fn run_user_code<T>(code: impl FnOnce() -> Result<T, CodecError>) -> Result<T, C
 impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Definition<I> {
     /// Returns this definition without its previous versions.
     fn into_current_version(self) -> AnyDefinition {
-        let (version, migrate) = (self.parts.version, self.parts.migrate);
-        let (mut steps, mut fingerprint) = (Vec::new(), self.graph.fingerprint());
+        let version = self.parts.version;
+        let migrate = self.parts.migrate;
+
+        let mut steps = Vec::new();
+        let mut fingerprint = self.graph.fingerprint();
         for (index, handlers) in (0_u32..).zip(self.parts.steps) {
             if handlers.migrate_reply.is_some() {
                 fingerprint = crc32c::crc32c_append(fingerprint, &index.to_be_bytes());
@@ -141,6 +147,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Definition<I> {
                 value_type: handlers.value_type,
             });
         }
+
         AnyDefinition {
             fingerprint,
             plan: Arc::new(self.parts.config.plan(&self.graph, &self.step_configs)),
@@ -152,14 +159,18 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Definition<I> {
             steps,
             decode: Box::new(move |saga, record| SagaInput::decode(saga, record, version, migrate)),
             is_repeat: Box::new(move |stored, input| {
-                codec::is_repeat(stored, input, &|it| codec::decode(it, version, migrate))
+                codec::is_repeat(stored, input, &|record| {
+                    codec::decode(record, version, migrate)
+                })
             }),
         }
     }
 
     /// Returns this definition, followed by all previous versions.
     pub(super) fn into_all_versions(self) -> Vec<Arc<AnyDefinition>> {
-        let (mut remaining, mut versions) = (vec![self], Vec::new());
+        let mut remaining = vec![self];
+        let mut versions = Vec::new();
+
         while !remaining.is_empty() {
             let mut definition = remaining.remove(0);
             remaining.append(&mut definition.previous_versions);
@@ -175,10 +186,7 @@ fn erase<I: Send + Sync + 'static, R: 'static>(handler: StepFn<I, R>) -> StepFn<
 
 fn erase_wait<I: 'static>(wait: WaitFn<I>) -> WaitFn<AnyInput> {
     Box::new(move |input| {
-        wait(
-            input
-                .downcast_ref()
-                .expect("all versions have the same input type"),
-        )
+        let input = input.downcast_ref();
+        wait(input.expect("all versions have the same input type"))
     })
 }

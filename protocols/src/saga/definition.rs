@@ -110,10 +110,11 @@ impl<T> SagaSignal<T> {
     /// use greenroom::saga::SagaSignal;
     ///
     /// /// The amount in cents. It was in euros.
-    /// const PAID: SagaSignal<u64> = SagaSignal::new("paid").decode_with(|it| match it.version() {
-    ///     1 => Ok(100 * it.decode::<u64>()?),
-    ///     _ => it.decode(),
-    /// });
+    /// const PAID: SagaSignal<u64> =
+    ///     SagaSignal::new("paid").decode_with(|stored| match stored.version() {
+    ///         1 => Ok(100 * stored.decode::<u64>()?),
+    ///         _ => stored.decode(),
+    ///     });
     /// ```
     #[must_use]
     pub const fn decode_with(mut self, decode: fn(Stored<'_>) -> Result<T, CodecError>) -> Self {
@@ -130,8 +131,10 @@ impl<T> SagaSignal<T> {
 
 impl<T: Serialize + DeserializeOwned> SagaSignal<T> {
     pub(super) fn decode(self, value: Stored<'_>) -> Result<T, CodecError> {
-        self.decode
-            .map_or_else(|| value.decode(), |decode| decode(value))
+        match self.decode {
+            Some(decode) => decode(value),
+            None => value.decode(),
+        }
     }
 }
 
@@ -163,8 +166,15 @@ pub(super) struct Parts<I> {
     step_configs: BTreeMap<String, StepConfig>,
     /// By step.
     stored_names: Vec<String>,
-    /// The first step of the last call, and the length of the name that was given to that call.
-    last_added: Option<(usize, usize)>,
+    last_added: Option<LastAdded>,
+}
+
+/// The step or subsaga that [`SagaDefinitionBuilder::stored_as`] renames.
+struct LastAdded {
+    /// The first step of the last call.
+    first_step: usize,
+    /// The length of the name that was given to that call.
+    name_len: usize,
 }
 
 /// A builder for a [`SagaDefinition`], created by [`SagaDefinition::builder`].
@@ -265,8 +275,11 @@ where
         // Call the handler inside the future, so that a panic is caught by the task that runs it.
         async move {
             let handler = (*handler).clone();
-            let (version, key) = (context.version, Arc::clone(&context.key));
-            Ok(encode(&handler(context).await?, version, &key))
+            let version = context.version;
+            let key = Arc::clone(&context.key);
+
+            let output = handler(context).await?;
+            Ok(encode(&output, version, &key))
         }
         .boxed()
     })
@@ -333,7 +346,8 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
         version: u32,
         migrate: fn(Stored<'_>) -> Result<I, CodecError>,
     ) -> Self {
-        (self.parts.version, self.parts.migrate) = (version, migrate);
+        self.parts.version = version;
+        self.parts.migrate = migrate;
         self
     }
 
@@ -370,9 +384,10 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     /// because its sender needs the name too.
     pub fn stored_as(mut self, name: &str) -> Self {
         let usage = "`stored_as` must follow a step; for a signal, use `SagaSignal::stored_as`";
-        let (first, len) = self.parts.last_added.take().expect(usage);
-        for stored in &mut self.parts.stored_names[first..] {
-            stored.replace_range(..len, name);
+        let added = self.parts.last_added.take().expect(usage);
+
+        for stored in &mut self.parts.stored_names[added.first_step..] {
+            stored.replace_range(..added.name_len, name);
         }
         self
     }
@@ -528,7 +543,9 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
         input: impl Fn(&I) -> J + Send + Sync + 'static,
     ) -> SagaDefinitionBuilder<I, R> {
         let definition = definition.inner;
-        let (subsaga_dependencies, input) = (self.expand_names(dependencies), Arc::new(input));
+        let subsaga_dependencies = self.expand_names(dependencies);
+        let input = Arc::new(input);
+
         let steps: Vec<_> = definition.declared.describe().collect();
         let qualify = |step: &str| format!("{name}/{step}");
         for (step, kind, dependencies) in &steps {
@@ -541,17 +558,23 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
             let dependencies = dependencies.iter().map(String::as_str);
             self.graph = self.graph.step(qualify(step), *kind, dependencies);
         }
-        self.parts.last_added = Some((self.parts.steps.len(), name.len()));
+
+        self.parts.last_added = Some(LastAdded {
+            first_step: self.parts.steps.len(),
+            name_len: name.len(),
+        });
         self.parts
             .stored_names
             .extend(definition.graph.steps().map(qualify));
         let step_names = steps.iter().map(|(step, ..)| qualify(step)).collect();
         self.subsagas.insert(name.to_owned(), step_names);
-        let subsaga: Arc<str> = name.into();
+
         for (step, config) in definition.parts.step_configs {
             let configs = &mut self.parts.step_configs;
             configs.entry(qualify(&step)).or_insert(config);
         }
+
+        let subsaga: Arc<str> = name.into();
         let steps = definition.parts.steps.into_iter();
         self.parts.steps.extend(steps.map(|handlers| StepHandlers {
             execute: subsaga_step_fn(&subsaga, &input, handlers.execute),
@@ -597,7 +620,11 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
         let dependencies = self.expand_names(dependencies);
         let dependencies = dependencies.iter().map(String::as_str);
         self.graph = self.graph.step(name, kind, dependencies);
-        self.parts.last_added = Some((self.parts.steps.len(), name.len()));
+
+        self.parts.last_added = Some(LastAdded {
+            first_step: self.parts.steps.len(),
+            name_len: name.len(),
+        });
         self.parts.stored_names.push(name.to_owned());
         self.parts.steps.push(handlers);
         self.with_result()
@@ -609,8 +636,10 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     ///
     /// Returns a [`StepGraphError`] that names the offending steps.
     pub fn build(self) -> Result<SagaDefinition<I, O>, StepGraphError> {
-        let (declared, parts) = (self.graph.build()?, self.parts);
+        let declared = self.graph.build()?;
+        let parts = self.parts;
         let graph = Arc::new(rename_steps(&declared, &parts.stored_names)?);
+
         let mut step_configs = vec![parts.config.steps.clone(); parts.steps.len()];
         for (name, config) in &parts.step_configs {
             let mut steps = declared.describe();
@@ -618,6 +647,7 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
             let step = step.ok_or_else(|| StepGraphError::UnusedConfig(name.clone()))?;
             step_configs[step] = config.clone();
         }
+
         let inner = Definition {
             graph,
             declared,
@@ -633,13 +663,11 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
 /// Returns `graph` with `names` for its steps.
 fn rename_steps(graph: &StepGraph, names: &[String]) -> Result<StepGraph, StepGraphError> {
     let names: BTreeMap<_, _> = graph.steps().zip(names).collect();
+
     let mut renamed = StepGraph::builder(graph.name());
     for (step, kind, dependencies) in graph.describe() {
-        renamed = renamed.step(
-            names[step],
-            kind,
-            dependencies.iter().map(|it| &**names[it]),
-        );
+        let dependencies = dependencies.iter().map(|dependency| &**names[dependency]);
+        renamed = renamed.step(names[step], kind, dependencies);
     }
     renamed.build()
 }
@@ -650,13 +678,15 @@ fn subsaga_step_fn<I: Send + Sync + 'static, J: Send + Sync + 'static, R: 'stati
     input: &Arc<impl Fn(&I) -> J + Send + Sync + 'static>,
     handler: StepFn<J, R>,
 ) -> StepFn<I, R> {
-    let (subsaga, input, handler) = (Arc::clone(subsaga), Arc::clone(input), Arc::new(handler));
+    let subsaga = Arc::clone(subsaga);
+    let input = Arc::clone(input);
+    let handler = Arc::new(handler);
+
     Box::new(move |context: StepContext<I>| {
-        let (subsaga, input, handler) = (
-            Arc::clone(&subsaga),
-            Arc::clone(&input),
-            Arc::clone(&handler),
-        );
+        let subsaga = Arc::clone(&subsaga);
+        let input = Arc::clone(&input);
+        let handler = Arc::clone(&handler);
+
         async move {
             let subsaga_input = input(context.input());
             handler(context.for_subsaga(&subsaga, subsaga_input)).await

@@ -140,8 +140,10 @@ fn call_fn<I: 'static, E: DurableEntity, R, C: Into<Result<Call<R>, StepError>>>
         let id = step.step.clone();
         let id = id.expect("a choreography refuses steps on entities");
         let entity = entity(step);
+
         let call = catch_panic(|| call(&entity, step).into());
         let call = call.unwrap_or_else(|panic| Err(StepError::unknown(panic)));
+
         let call = call.map(|call| call.for_step(id.clone()));
         checked(call, entity.without_command().for_step(id))
     })
@@ -187,19 +189,26 @@ async fn execute(
         (StepAction::Resolve, _) | (_, None) => (action, None),
         (_, Some(error)) => return Err(error),
     };
-    let entity_type = call.target().map(|it| it.0.to_owned()).unwrap_or_default();
+
+    let entity_type = call
+        .target()
+        .map(|(name, _)| name.to_owned())
+        .unwrap_or_default();
     let command = call.command();
     match call.send(action).await? {
-        StepOutcome::Done(reply) => Ok(StepReply {
-            entity_type,
-            command,
-            reply,
+        StepOutcome::Done(reply) => {
+            let reply = StepReply {
+                entity_type,
+                command,
+                reply,
+            };
+            Ok(reply.encode())
         }
-        .encode()),
         StepOutcome::Refused(reason) => Err(StepError::Refused(reason)),
-        StepOutcome::Cancelled => Err(StepError::refused(
-            (reason.as_deref()).unwrap_or("the step was given up before it reached its entity"),
-        )),
+        StepOutcome::Cancelled => {
+            let default = "the step was given up before it reached its entity";
+            Err(StepError::refused(reason.as_deref().unwrap_or(default)))
+        }
     }
 }
 
@@ -220,7 +229,9 @@ async fn compensate(call: StepCall, error: Option<StepError>) -> Result<(), Step
         Some(_) => StepAction::Resolve,
         None => StepAction::Compensate,
     };
-    match (call.send(action).await?, error) {
+
+    let outcome = call.send(action).await?;
+    match (outcome, error) {
         (StepOutcome::Done(_), Some(error)) => Err(error),
         _ => Ok(()),
     }

@@ -146,7 +146,8 @@ fn decode_result<O: Serialize + DeserializeOwned>(
     result: SagaResult,
     hook: Option<MigrateFn<O>>,
 ) -> Result<Result<O, Aborted>, SagaError> {
-    let decode = |record: &[u8]| hook.unwrap_or(|it| it.decode())(Stored::parse(record)?);
+    let decode = |record: &[u8]| hook.unwrap_or(|stored| stored.decode())(Stored::parse(record)?);
+
     let value = match result {
         Err(aborted) => return Ok(Err(aborted)),
         Ok(record) if record.is_empty() => Err(CodecError::new(
@@ -156,7 +157,10 @@ fn decode_result<O: Serialize + DeserializeOwned>(
             let absent = "there is none, for example because `force_finish` skipped the last step";
             decode(&record).map_err(|_| CodecError::new(absent))
         }
-        Ok(record) => client.runtime.value_of(record).and_then(|it| decode(&it)),
+        Ok(record) => client
+            .runtime
+            .value_of(record)
+            .and_then(|value| decode(&value)),
     };
     value.map(Ok).map_err(SagaError::Result)
 }
@@ -386,7 +390,7 @@ impl<I, O> Sagas<I, O> {
     /// Returns an error, and changes nothing, if `config` is invalid.
     pub fn set_admission(&self, config: &AdmissionConfig) -> Result<(), ConfigError> {
         let mut admissions = self.shared.admissions.iter();
-        admissions.try_for_each(|it| it.configure(config))
+        admissions.try_for_each(|admission| admission.configure(config))
     }
 
     /// Returns the state of the admission control, summed over the databases.
@@ -394,11 +398,16 @@ impl<I, O> Sagas<I, O> {
     /// See `docs/protocols/saga.md#overload`.
     #[must_use]
     pub fn admission(&self) -> AdmissionInfo {
-        let infos = || self.shared.admissions.iter().map(|it| it.info());
+        let infos = || {
+            self.shared
+                .admissions
+                .iter()
+                .map(|admission| admission.info())
+        };
         AdmissionInfo {
-            limit: infos().map(|it| it.limit).sum(),
-            queued: infos().map(|it| it.queued).sum(),
-            refused: infos().map(|it| it.refused).sum(),
+            limit: infos().map(|info| info.limit).sum(),
+            queued: infos().map(|info| info.queued).sum(),
+            refused: infos().map(|info| info.refused).sum(),
         }
     }
 
@@ -422,7 +431,7 @@ impl<I, O> Sagas<I, O> {
     where
         T: Serialize + DeserializeOwned,
     {
-        let record = codec::encode(self.version, value).map_err(|it| it.in_record(what))?;
+        let record = codec::encode(self.version, value).map_err(|error| error.in_record(what))?;
         check_size(what, record.len(), self.shared.client.max_value_size())?;
         Ok(record.into())
     }
@@ -475,10 +484,9 @@ impl<I, O> SagasExt<I, O> for Sagas<I, O> {
         I: Serialize + DeserializeOwned + Send + Sync + 'static,
     {
         let sagas = Self::client(runtime, name).version(definition.inner.parts.version);
-        let (starter, definitions) = (
-            Arc::clone(&sagas.shared),
-            definition.inner.into_all_versions(),
-        );
+
+        let starter = Arc::clone(&sagas.shared);
+        let definitions = definition.inner.into_all_versions();
         let start = Box::new(move |id, action| Shared::start(Arc::clone(&starter), id, action));
         SagaHost::start(runtime, name, definitions, start).await?;
         Ok(sagas)
@@ -542,16 +550,16 @@ impl Shared {
                 Err(SagaError::NotFound(_)) => {}
                 answer => return answer.map(drop),
             }
+
             let retry = Retry::fixed(RETRY_DELAY, self.client.system()).limit(*self.timeout.lock());
-            if let Some(start) = retry
-                .run(|| self.client.undelivered_start(id), is_transient)
-                .await?
-            {
+            let find_start = || self.client.undelivered_start(id);
+            if let Some(start) = retry.run(find_start, is_transient).await? {
                 match self.call(id, start).await {
                     Ok(_) | Err(SagaError::DuplicateId) => {}
                     Err(error) => return Err(error),
                 }
             }
+
             // The start may also have arrived just before the search.
             self.call(id, signal).await.map(drop)
         })
@@ -569,21 +577,24 @@ impl Shared {
                 id,
                 shared: self,
             };
+
             let run = async {
+                let partition = partition_of(id);
+
                 // One request suffices unless the saga is slow or its partition is unavailable.
                 let run = Action::Run(input.clone());
-                match self
-                    .client
-                    .ask(partition_of(id), id, run, ATTEMPT_TIMEOUT)
-                    .await
-                {
+                match self.client.ask(partition, id, run, ATTEMPT_TIMEOUT).await {
                     Err(SagaError::Unavailable(_)) => {}
                     answer => return answer,
                 }
-                self.repeat(partition_of(id), id, Action::Start(input), &mut 1)
-                    .await?;
+
+                // The request above counts as an attempt, because it may have started the saga.
+                let mut attempts = 1;
+                let start = Action::Start(input);
+                self.repeat(partition, id, start, &mut attempts).await?;
                 self.wait(id, Action::Settled).await
             };
+
             match Slot::hold(&mut running.slot, run).await? {
                 Answer::Finished(result) => Ok(result),
                 _ => self.result(id).await,
@@ -603,18 +614,20 @@ impl Shared {
     /// Sends an `action` that is answered only when the saga has come far enough.
     async fn wait(&self, id: &str, action: Action) -> Result<Answer, SagaError> {
         check_id(id)?;
+
         let mut timeouts = Retry::new(WAIT_TIMEOUTS, self.client.system());
         let mut retry = Retry::fixed(RETRY_DELAY, self.client.system());
+
         loop {
-            let (partition, timeout) = (partition_of(id), timeouts.next_delay());
-            match self
+            let timeout = timeouts.next_delay();
+            let ask = self
                 .client
-                .ask(partition, id, action.clone(), timeout)
-                .await
-            {
+                .ask(partition_of(id), id, action.clone(), timeout);
+            match ask.await {
                 Err(error) if is_transient(&error) => retry.wait().await,
                 answer => return answer,
             }
+
             // Distinguishes a slow saga from an unavailable partition.
             self.call(id, Action::Status).await?;
         }
@@ -627,10 +640,12 @@ impl Shared {
     ) -> BoxFuture<'a, Result<bool, SagaError>> {
         Box::pin(async move {
             check_id(id)?;
+
             let mut attempts = 0;
             let answer = self
                 .repeat(partition_of(id), id, action.clone(), &mut attempts)
                 .await?;
+
             Ok(match (action, answer) {
                 (_, answer) if attempts == 1 => matches!(answer, Answer::Done),
                 // The saga may have finished because of an attempt whose answer was lost.
@@ -664,6 +679,7 @@ impl Shared {
             let answer = self
                 .client
                 .ask(partition, id, action.clone(), ATTEMPT_TIMEOUT);
+
             answer.map(move |answer| match answer {
                 // The caller must not be told that an earlier attempt had no effect.
                 Err(error @ SagaError::Overloaded { .. }) if is_repeat => {
@@ -672,6 +688,7 @@ impl Shared {
                 answer => answer,
             })
         };
+
         let retry = Retry::fixed(RETRY_DELAY, self.client.system()).limit(*self.timeout.lock());
         retry.run(attempt, is_transient).await
     }
@@ -688,16 +705,17 @@ impl Shared {
                 let mut sagas = Vec::<ActiveSaga>::new();
                 while sagas.len() < limit {
                     let after = sagas.last().map_or(after, |saga| &saga.id);
-                    match self
+                    let answer = self
                         .repeat(partition, after, action.clone(), &mut 0)
-                        .await?
-                    {
+                        .await?;
+                    match answer {
                         Answer::Sagas(page) if !page.is_empty() => sagas.extend(page),
                         _ => break,
                     }
                 }
                 Ok::<_, SagaError>(sagas)
             };
+
             let mut sagas = try_join_all((0..PARTITIONS).map(list)).await?.concat();
             sagas.sort_unstable_by(|a, b| a.id.cmp(&b.id));
             sagas.truncate(limit);
@@ -711,12 +729,14 @@ impl Shared {
         keyspace: u8,
     ) -> BoxFuture<'_, Result<Vec<IndexedRecord>, SagaError>> {
         Box::pin(async move {
-            let (mut records, mut next) = (Vec::new(), Some(0));
+            let mut records = Vec::new();
+            let mut next = Some(0);
+
             while let Some(first) = next.take() {
                 let read = Action::Records(keyspace, first);
                 if let Answer::Records(page) = self.repeat(partition, "", read, &mut 0).await? {
                     next = page.last().and_then(|(index, _)| index.checked_add(1));
-                    records.extend(page.into_iter().map(|(index, it)| (index, it.into())));
+                    records.extend(page.into_iter().map(|(index, value)| (index, value.into())));
                 }
             }
             Ok(records)
@@ -738,11 +758,14 @@ impl Drop for Running<'_> {
         let Some(slot) = self.slot.take().filter(|_| is_in_runtime()) else {
             return;
         };
-        let (shared, id) = (Arc::clone(self.shared), self.id.to_owned());
+
+        let shared = Arc::clone(self.shared);
+        let id = self.id.to_owned();
         let system = self.shared.client.system();
         system.spawn_task(deadline::none(async move {
             let settled = timeout_at(slot.expires_at(), shared.wait(&id, Action::Settled)).await;
-            if !matches!(settled, Ok(Err(_) | Ok(Answer::Nothing))) {
+            let has_failed = matches!(settled, Ok(Err(_) | Ok(Answer::Nothing)));
+            if !has_failed {
                 slot.record();
             }
         }));

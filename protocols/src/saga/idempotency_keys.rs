@@ -35,7 +35,9 @@ struct Runs {
 
 impl Runs {
     fn refresh(&mut self) {
-        (self.watermark, self.ended_since_refresh) = (self.next, 0);
+        self.watermark = self.next;
+        self.ended_since_refresh = 0;
+
         self.ranges.clear();
         for &run in &self.open {
             match self.ranges.last_mut() {
@@ -52,9 +54,14 @@ pub(super) fn join_closest_ranges(ranges: &mut Vec<(u64, u64)>) {
     let Some(excess @ 1..) = ranges.len().checked_sub(MAX_OPEN_RANGES) else {
         return;
     };
+
+    // Each gap is its length and then its end, so that no two are equal.
     let pairs = ranges.windows(2);
-    let mut gaps: Vec<_> = pairs.map(|it| (it[1].0 - it[0].1, it[1].0)).collect();
+    let mut gaps: Vec<_> = pairs
+        .map(|pair| (pair[1].0 - pair[0].1, pair[1].0))
+        .collect();
     let largest_joined = *gaps.select_nth_unstable(excess - 1).1;
+
     ranges.dedup_by(|next, previous| {
         let is_joined = (next.0 - previous.1, next.0) <= largest_joined;
         if is_joined {
@@ -73,6 +80,7 @@ impl Executor {
             ..Runs::default()
         };
         runs.refresh();
+
         let runs = Mutex::new(runs);
         Self { name, epoch, runs }
     }
@@ -98,11 +106,12 @@ impl Executor {
     }
 
     /// Returns the idempotency key for `step`, given the numbers of its saga and its run.
-    pub(crate) fn idempotency_key(&self, (saga, run): (u64, u64), step: &str) -> IdempotencyKey {
+    pub(crate) fn idempotency_key(&self, saga: u64, run: u64, step: &str) -> IdempotencyKey {
         let mut runs = self.runs.lock();
         if runs.ended_since_refresh > runs.open.len() / REFRESH_DIVISOR {
             runs.refresh();
         }
+
         IdempotencyKey {
             executor: self.name.clone(),
             saga,
@@ -125,13 +134,15 @@ mod tests {
         let clustered = (0..100).map(|run| run * 2);
         let open: BTreeSet<u64> = clustered.chain([5_000, 9_000]).collect();
         let executor = Executor::new("trips".to_owned(), 1, 10_000, open.clone());
-        let key = executor.idempotency_key((0, 0), "hotel");
+
+        let key = executor.idempotency_key(0, 0, "hotel");
         let ranges = &key.open_below_watermark;
         let is_listed = |run: &u64| {
             ranges
                 .iter()
                 .any(|(start, end)| (start..end).contains(&run))
         };
+
         assert_eq!((key.watermark, ranges.len()), (10_000, MAX_OPEN_RANGES));
         assert!(open.iter().all(is_listed));
         assert_eq!((200..10_000).filter(is_listed).count(), 2);

@@ -54,6 +54,7 @@ impl<I: Serialize + DeserializeOwned + 'static> Definition<I> {
             let step = &self.parts.steps[index];
             (step.value_type.as_ref(), step.migrate_reply.is_some())
         }));
+
         for previous in &self.previous_versions {
             previous.add_stored(all);
         }
@@ -66,7 +67,9 @@ fn describe<'a>(
     input: StoredType,
     handlers: &dyn Fn(usize) -> (Option<&'a StoredType>, bool),
 ) -> StoredDefinition {
-    let (mut steps, version) = (Vec::new(), input.version);
+    let version = input.version;
+
+    let mut steps = Vec::new();
     for (index, (name, kind, dependencies)) in graph.describe().enumerate() {
         let (value_type, is_on_entity) = handlers(index);
         let mut description = format!("{kind:?}");
@@ -76,16 +79,18 @@ fn describe<'a>(
         if !dependencies.is_empty() {
             description += &format!(" after {}", dependencies.join(" and "));
         }
+
         steps.push(StoredStep {
             name: name.to_owned(),
             description,
             is_wait: kind.is_wait(),
-            value_type: value_type.map(|it| StoredType {
+            value_type: value_type.map(|stored| StoredType {
                 version,
-                ..it.clone()
+                ..stored.clone()
             }),
         });
     }
+
     StoredDefinition {
         name: graph.name().to_owned(),
         input,

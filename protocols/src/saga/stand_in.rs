@@ -27,13 +27,14 @@ impl StoredSteps {
         let steps = definition.steps.iter();
         Self {
             graph: StepGraph::clone(&definition.graph),
-            is_on_entity: steps.map(|it| it.migrate_reply.is_some()).collect(),
+            is_on_entity: steps.map(|step| step.migrate_reply.is_some()).collect(),
         }
     }
 
     /// Returns the index of the step of `definition` that has the name and the kind of `step`.
     fn find_in(&self, definition: &AnyDefinition, step: usize) -> Option<usize> {
         let other = definition.step_index(self.graph.name_of(step))?;
+
         let is_on_entity = definition.steps[other].migrate_reply.is_some();
         let is_alike = definition.graph.kind_of(other) == self.graph.kind_of(step)
             && self.is_on_entity.get(step) == Some(&is_on_entity);
@@ -54,30 +55,39 @@ impl StandIn {
         stored: &StoredSteps,
         known: &[Arc<AnyDefinition>],
     ) -> Self {
-        let (graph, config) = (Arc::new(stored.graph.clone()), known[0].config.clone());
+        let graph = Arc::new(stored.graph.clone());
+        let config = known[0].config.clone();
+
         let mut step_configs = vec![config.steps.clone(); graph.steps().count()];
-        let (mut steps, mut names, mut has_compensation) = (Vec::new(), Vec::new(), Vec::new());
+        let mut steps = Vec::new();
+        let mut names = Vec::new();
+        let mut has_compensation = Vec::new();
         for (step, (mut name, kind, _)) in graph.describe().enumerate() {
             let found = known
                 .iter()
-                .find_map(|it| Some((it, stored.find_in(it, step)?)));
+                .find_map(|definition| Some((definition, stored.find_in(definition, step)?)));
+
             let mut handlers = StepHandlers::unsupported();
             handlers.signal = Some(Box::new(|earlier, value| Ok(earlier == Some(value))));
             if let Some((definition, other)) = found {
                 step_configs[step] = definition.step_configs[other].clone();
-                (handlers, name) = (borrow_handlers(definition, other), &definition.names[other]);
+                handlers = borrow_handlers(definition, other);
+                name = &definition.names[other];
             }
             if !matches!(kind, StepKind::Signal | StepKind::OptionalSignal) {
                 handlers.signal = None;
             }
+
             steps.push(handlers);
             names.push(name.to_owned());
             has_compensation.push(found.is_some() && kind == StepKind::Compensatable);
         }
+
         let mut plan = config.plan(&graph, &step_configs);
         for step in 0..steps.len() {
             plan.set_wait(step, ENDLESS_WAIT);
         }
+
         let unused = || CodecError::new("only the current definition decodes inputs");
         let definition = Arc::new(AnyDefinition {
             graph,
@@ -106,13 +116,16 @@ impl StandIn {
             }
             _ => true,
         };
-        records.contains(&SagaLogRecord::AbortRequested(AbortCause::Cancelled))
-            && records.iter().all(can_undo)
+
+        let is_cancelled = records.contains(&SagaLogRecord::AbortRequested(AbortCause::Cancelled));
+        is_cancelled && records.iter().all(can_undo)
     }
 }
 
 fn borrow_handlers(definition: &Arc<AnyDefinition>, step: usize) -> StepHandlers<AnyInput> {
-    let (compensator, checker) = (Arc::clone(definition), Arc::clone(definition));
+    let compensator = Arc::clone(definition);
+    let checker = Arc::clone(definition);
+
     StepHandlers {
         compensate: Box::new(move |context| (compensator.steps[step].compensate)(context)),
         signal: Some(Box::new(move |earlier, value| {

@@ -170,6 +170,7 @@ impl<I> StepContext<I> {
             (FIRST_USER_KEYSPACE..u8::MAX).contains(&keyspace),
             "keyspace {keyspace} is reserved; use one from 16 to 254"
         );
+
         self.writes.lock().push((keyspace, index, record));
     }
 
@@ -218,6 +219,7 @@ impl<I> StepContext<I> {
         let step = format!("{}{step}", self.prefix);
         let output = self.outputs.get(&step);
         let output = output.map(|output| decode(Stored::parse(&output.migrated()?)?));
+
         output.transpose().map_err(|error| {
             tracing::error!(key = %self.key, step, %error, "cannot read the result of a saga step");
             error.in_record(format_args!("result of step {step:?}"))

@@ -66,9 +66,11 @@ impl Entry {
         {
             return Some(input.clone());
         }
+
         let entry = ctx.key().clone();
         ctx.send::<Runs>(&Runs::key(&start.choreography, &start.id))
             .call_command::<()>(RunsCommand::Open { entry });
+
         *ctx.state_mut() = EntryState::Running(start);
         None
     }
@@ -77,6 +79,7 @@ impl Entry {
         let EntryState::Running(start) = ctx.state() else {
             return;
         };
+
         // With the number, a later saga with this ID cannot meet a participant that is behind.
         let participant = format!("{}#{}", start.id, key.run);
         for entity_type in &start.participants {
@@ -99,11 +102,14 @@ impl Entry {
         let EntryState::Running(start) = take(ctx.state_mut()) else {
             return Err(Failure::message("the saga is not running"));
         };
+
         ctx.send::<Runs>(&Runs::key(&start.choreography, &start.id))
             .call_command::<()>(RunsCommand::Close { run });
+
         let retention = start.retention.clamp(MIN_RETENTION, MAX_RETENTION);
         ctx.set_timer("expiry", Schedule::after(retention))
             .call_command::<()>(EntryCommand::Expire);
+
         let input = start.input;
         *ctx.state_mut() = EntryState::Finished { input, outcome };
         Ok(())
@@ -142,6 +148,7 @@ impl DurableEntity for Entry {
             EntryCommand::Finished { run, outcome } => Self::finish(run, outcome, ctx)?,
             EntryCommand::Expire => ctx.delete(),
         }
+
         Output::new(Self::REPLY_VERSION, &(), None)
     }
 }

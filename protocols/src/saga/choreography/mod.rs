@@ -111,7 +111,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
     pub async fn run(&self, id: impl Into<String>, input: I) -> Result<SagaOutcome, SagaError> {
         let id = id.into();
         let input = codec::encode(self.service.definitions[0].version, &input)
-            .map_err(|it| it.in_record(format_args!("input of saga {id:?}")))?;
+            .map_err(|error| error.in_record(format_args!("input of saga {id:?}")))?;
+
         self.service.run(&self.runtime, id, input.into()).await
     }
 }
@@ -156,11 +157,12 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyExt<I>
             name: name.to_owned(),
             steps: steps
                 .iter()
-                .map(|it| stored_name(&definitions, it))
+                .map(|step| stored_name(&definitions, step))
                 .collect(),
             definitions,
             max_write_size: runtime.store().max_write_size(),
         });
+
         Arc::clone(&service).host(runtime).await?;
         Ok(Self {
             runtime: runtime.clone(),
@@ -180,9 +182,11 @@ impl Service {
     fn host(self: Arc<Self>, runtime: &EntityRuntime) -> BoxFuture<'_, Result<(), SagaError>> {
         Box::pin(async move {
             self.check_steps()?;
+
             for step in &self.steps {
                 Participant::host(runtime, &self, step).await?;
             }
+
             let system = runtime.system().clone();
             host_shared(runtime, |_| Entry).await?;
             host_shared(runtime, move |_| Runs::new(&system)).await
@@ -197,15 +201,21 @@ impl Service {
                 }
             }
         }
-        self.steps
-            .iter()
-            .try_for_each(|step| self.find_step(step).map(drop))
+
+        for step in &self.steps {
+            self.find_step(step)?;
+        }
+        Ok(())
     }
 
     /// Returns the newest definition that has `step`, and the index of the step in it.
     fn find_step(&self, step: &str) -> Result<(&AnyDefinition, usize), SagaError> {
         let mut definitions = self.definitions.iter();
-        let found = definitions.find_map(|it| Some((&**it, it.step_index(step)?)));
+        let found = definitions.find_map(|definition| {
+            let index = definition.step_index(step)?;
+            Some((&**definition, index))
+        });
+
         found.ok_or_else(|| SagaError::UnknownStep {
             step: step.to_owned(),
             definition: self.definitions[0].graph.name().to_owned(),
@@ -215,7 +225,7 @@ impl Service {
     /// Returns the entity type of the participants of `step`.
     fn entity_type(&self, step: &str) -> String {
         // The name of a step can be any text, unlike that of an entity type.
-        let label = step.replace(|it: char| !it.is_ascii_alphanumeric(), "-");
+        let label = step.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
         let checksum = crc32c::crc32c(format!("{}/{step}", self.name).as_bytes());
         format!(
             "{STEP_TYPE_PREFIX}{:.16}.{label:.16}.{checksum:08x}",
@@ -244,6 +254,7 @@ impl Service {
             check_size("the ID of a saga", id.len(), MAX_ID_LEN)?;
             let limit = self.max_value_size(definition);
             check_size("the input of a saga", input.len(), limit)?;
+
             let start = EntryCommand::Start(Start {
                 choreography: self.name.clone(),
                 id: id.clone(),
@@ -255,9 +266,13 @@ impl Service {
             let entry = runtime.entities::<Entry>();
             let entry = entry.get(&Entry::key(&self.name, &id));
             let earlier: Option<Bytes> = entry.call_command(start).await.map_err(unanswered)?;
-            if earlier.is_some_and(|it| definition.is_same_input(&it, &input) != Ok(true)) {
+
+            let has_other_input = earlier
+                .is_some_and(|earlier| definition.is_same_input(&earlier, &input) != Ok(true));
+            if has_other_input {
                 return Err(SagaError::DuplicateId);
             }
+
             let mut updates = entry.subscribe();
             loop {
                 let Update::State(state) = updates.next().await.map_err(unanswered)?;
@@ -274,7 +289,7 @@ impl Service {
 fn stored_name(definitions: &[Arc<AnyDefinition>], step: &str) -> String {
     let mut names = definitions
         .iter()
-        .flat_map(|it| it.names.iter().zip(it.graph.steps()));
+        .flat_map(|definition| definition.names.iter().zip(definition.graph.steps()));
     names
         .find(|(name, _)| *name == step)
         .map_or(step, |(_, stored)| stored)
@@ -295,8 +310,10 @@ pub(crate) async fn visit_choreographies(
             return Ok(ControlFlow::Continue(()));
         };
         let work = StoredWork::Saga(start.fingerprint);
-        Ok(start.participants.iter().try_for_each(|it| visit(it, work)))
+        let mut participants = start.participants.iter();
+        Ok(participants.try_for_each(|entity_type| visit(entity_type, work)))
     };
+
     runtime.visit_states(Entry::NAME, &mut visit).await
 }
 

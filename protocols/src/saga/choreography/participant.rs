@@ -80,6 +80,7 @@ impl Participant {
             backoff: config.backoff.clone(),
             ..TaskKind::new(name)
         });
+
         let participant = Self {
             service: Arc::clone(service),
             step: step.into(),
@@ -88,8 +89,9 @@ impl Participant {
         let definitions = service
             .definitions
             .iter()
-            .map(|it| it.capability())
+            .map(|definition| definition.capability())
             .collect();
+
         let start = runtime.start_as(&name, kinds.into(), definitions, move |_| {
             participant.clone()
         });
@@ -99,8 +101,12 @@ impl Participant {
     /// Returns the definition of `saga`, and the index of this step in it.
     fn definition(&self, saga: &Saga) -> Result<(&AnyDefinition, usize), Failure> {
         let mut definitions = self.service.definitions.iter();
-        let definition = definitions.find(|it| it.fingerprint == saga.fingerprint);
-        let found = definition.and_then(|it| Some((&**it, it.step_index(&self.step)?)));
+        let definition = definitions.find(|definition| definition.fingerprint == saga.fingerprint);
+        let found = definition.and_then(|definition| {
+            let index = definition.step_index(&self.step)?;
+            Some((&**definition, index))
+        });
+
         found.ok_or_else(|| {
             Failure::from(SagaError::Suspended {
                 id: saga.id.clone(),
@@ -115,30 +121,38 @@ impl Participant {
         mut status: Option<StepStatus<Bytes>>,
         ctx: &mut EntityContext<Self>,
     ) -> Result<(), Failure> {
-        let Some(saga) = ctx.state().saga.clone().filter(|_| !ctx.state().is_busy) else {
+        if ctx.state().is_busy {
+            return Ok(());
+        }
+        let Some(saga) = ctx.state().saga.clone() else {
             return Ok(());
         };
+
         let (definition, step) = self.definition(&saga)?;
         let mut progress = Progress::new(&definition.graph);
         for report in &ctx.state().reports {
             progress.record(report.step, report.status.clone());
         }
-        let next_action = |it: &Progress<_>| it.next_action(&definition.graph, step);
+
+        let next_action = |progress: &Progress<_>| progress.next_action(&definition.graph, step);
         let has_no_effect = progress.get(step).is_none() && !ctx.state().is_in_doubt;
         if has_no_effect && next_action(&progress) == Some(StepAction::Compensate) {
             // Unless its task has just ended, the step has never been attempted.
             status.get_or_insert(StepStatus::Compensated);
         }
+
         if let Some(status) = status {
             progress.record(step, status.clone());
             self.report(definition, Report { step, status }, ctx);
         }
+
         if let Some(outcome) = progress.outcome() {
             if step == 0 {
                 let run = saga.key.run;
                 ctx.send::<Entry>(&Entry::key(&self.service.name, &saga.id))
                     .call_command::<()>(EntryCommand::Finished { run, outcome });
             }
+
             // The last report of each step has arrived.
             ctx.delete();
         } else if let Some(action) = next_action(&progress) {
@@ -161,6 +175,7 @@ impl Participant {
                     .call_command::<()>(ParticipantCommand::Report(report.clone()));
             }
         }
+
         ctx.state_mut().reports.push(report);
     }
 
@@ -173,16 +188,19 @@ impl Participant {
         let (definition, step) = self.definition(&saga)?;
         let context = self.context(definition, &saga, &progress)?;
         let handlers = &definition.steps[step];
+
         if progress.next_action(&definition.graph, step) == Some(StepAction::Compensate) {
             return match (handlers.compensate)(context).await {
                 Err(StepError::Refused(reason)) => Err(StepError::Unknown(reason)),
                 result => result.map(|()| StepStatus::Compensated),
             };
         }
+
         let limit = self.service.max_value_size(definition);
         match (handlers.execute)(context).await {
             Ok(result) if result.len() > limit => {
-                let (step, size) = (&*self.step, result.len());
+                let step = &*self.step;
+                let size = result.len();
                 tracing::error!(
                     saga.id,
                     step,
@@ -213,6 +231,7 @@ impl Participant {
             _ => None,
         };
         let outputs = definition.names.iter().enumerate().filter_map(output_of);
+
         let key = IdempotencyKey {
             step: self.step.to_string(),
             ..saga.key.clone()
@@ -276,6 +295,7 @@ impl DurableEntity for Participant {
                 return Err(Failure::message("this command belongs to a task"));
             }
         }
+
         self.advance(status, ctx)?;
         Output::new(Self::REPLY_VERSION, &(), None)
     }
@@ -284,6 +304,7 @@ impl DurableEntity for Participant {
         let ParticipantCommand::Attempt { saga, progress } = command else {
             return None;
         };
+
         Some(Box::pin(async move {
             let status = entity.attempt(saga, progress).await?;
             Ok(codec::encode(Self::REPLY_VERSION, &status))

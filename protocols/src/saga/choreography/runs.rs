@@ -38,12 +38,15 @@ impl OpenRuns {
     fn open(&mut self, cluster_id: u8) -> IdempotencyKey {
         let run = self.next.max(u64::from(cluster_id) << NUMBER_BITS);
         self.next = run + 1;
+
         let mut open_below_watermark = self.ranges.clone();
         join_closest_ranges(&mut open_below_watermark);
+
         match self.ranges.last_mut() {
             Some((_, end)) if *end == run => *end += 1,
             _ => self.ranges.push((run, run + 1)),
         }
+
         IdempotencyKey {
             executor: self.executor.clone(),
             saga: run,
@@ -56,7 +59,9 @@ impl OpenRuns {
 
     fn close(&mut self, run: u64) {
         let index = self.ranges.partition_point(|(_, end)| *end <= run);
-        if let Some(&(start, end)) = self.ranges.get(index).filter(|(start, _)| *start <= run) {
+        if let Some(&(start, end)) = self.ranges.get(index)
+            && start <= run
+        {
             let parts = [(start, run), (run + 1, end)].into_iter();
             let parts = parts.filter(|(start, end)| start < end);
             self.ranges.splice(index..=index, parts);
@@ -102,6 +107,7 @@ impl DurableEntity for Runs {
                 if ctx.state().executor.is_empty() {
                     ctx.state_mut().executor = Executor::new_name(&self.system, ctx.key());
                 }
+
                 let cluster_id = ctx.cluster_id();
                 let key = ctx.state_mut().open(cluster_id);
                 ctx.send::<Entry>(&entry)
@@ -109,6 +115,7 @@ impl DurableEntity for Runs {
             }
             RunsCommand::Close { run } => ctx.state_mut().close(run),
         }
+
         Output::new(Self::REPLY_VERSION, &(), None)
     }
 }
@@ -121,7 +128,9 @@ mod tests {
 
     #[test]
     fn key_lists_exactly_the_open_runs() {
-        let (mut runs, mut model) = (OpenRuns::default(), BTreeSet::new());
+        let mut runs = OpenRuns::default();
+        let mut model = BTreeSet::new();
+
         for round in 0..200 {
             let key = runs.open(round / 100);
             let listed = key.open_below_watermark.iter();
@@ -129,6 +138,7 @@ mod tests {
             assert_eq!(listed, model);
             assert_eq!(key.run >> NUMBER_BITS, u64::from(round / 100));
             assert!(model.insert(key.run));
+
             if let Some(&run) = model.iter().nth(usize::from(round) * 7 % 13) {
                 model.remove(&run);
                 runs.close(run);

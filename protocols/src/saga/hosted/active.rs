@@ -61,6 +61,20 @@ impl Handler {
             Self::Compensate => "compensate",
         }
     }
+
+    const fn phase(self) -> Phase {
+        match self {
+            Self::Execute | Self::Resolve => Phase::Execution,
+            Self::Compensate => Phase::Compensation,
+        }
+    }
+}
+
+/// The part of a step that an outcome belongs to.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    Execution,
+    Compensation,
 }
 
 /// An attempt that has ended.
@@ -132,7 +146,7 @@ pub(super) struct Active {
     has_new_errors: bool,
     pub(super) has_stored_errors: bool,
     /// The records to store with the outcome of a step, or with that of its compensation.
-    step_writes: BTreeMap<(usize, bool), StepWrites>,
+    step_writes: BTreeMap<(usize, Phase), StepWrites>,
     pub(super) timer: Option<Wakeup>,
     /// The answers that are sent once all that they reveal is durable.
     pub(super) answers: Vec<(Caller, Answer)>,
@@ -169,8 +183,10 @@ impl Active {
     pub(super) fn new(
         id: Arc<str>,
         definition: &Arc<AnyDefinition>,
-        (number, input): (u64, SagaInput),
-        (started_at, now): (u64, Duration),
+        number: u64,
+        input: SagaInput,
+        started_at: u64,
+        now: Duration,
         machine: Saga<Bytes>,
     ) -> Box<Self> {
         let outputs = Outputs::default();
@@ -216,12 +232,14 @@ impl Active {
     ) -> Result<Box<Self>, String> {
         let first = log
             .first()
-            .and_then(|it| Some((it.time, it.start.as_ref()?)));
+            .and_then(|entry| Some((entry.time, entry.start.as_ref()?)));
         let (started_at, start) = first.ok_or("its start is missing from the store")?;
-        let records: Records = log.iter().flat_map(|it| it.records.clone()).collect();
-        let (stand_in, mut suspension) = (stand_ins.get(&start.fingerprint), None);
-        let fallback = stand_in.filter(|it| it.can_finish(&records));
-        let prepared = sagas.prepare(id, start, fallback.map(|it| &it.definition));
+        let records: Records = log.iter().flat_map(|entry| entry.records.clone()).collect();
+
+        let stand_in = stand_ins.get(&start.fingerprint);
+        let fallback = stand_in.filter(|stand_in| stand_in.can_finish(&records));
+        let prepared = sagas.prepare(id, start, fallback.map(|stand_in| &stand_in.definition));
+        let mut suspension = None;
         let Resumable {
             definition,
             input,
@@ -233,6 +251,7 @@ impl Active {
             }
             (prepared, _) => prepared?,
         };
+
         let latest = log.iter().map(|entry| entry.time).max();
         let now = latest.unwrap_or(0).max(sagas.engine.wall_time()) - started_at;
         let now = Duration::from_millis(now);
@@ -241,13 +260,16 @@ impl Active {
         }
         let retries = failures
             .iter()
-            .filter_map(|(step, it)| Some((*step, it.retry?)));
+            .filter_map(|(step, failures)| Some((*step, failures.retry?)));
         let machine = Saga::open_with_retries(now, plan, records, retries.collect());
+
         let mut saga = Self::new(
             Arc::clone(id),
             &definition,
-            (start.number, input),
-            (started_at, now),
+            start.number,
+            input,
+            started_at,
+            now,
             machine,
         );
         saga.suspension = suspension;
@@ -255,7 +277,10 @@ impl Active {
         saga.has_stored_errors = !failures.is_empty();
         failures.retain(|step, _| saga.machine.retry(*step).is_some());
         saga.errors = failures;
-        log.iter().for_each(|entry| saga.append(entry));
+
+        for entry in log {
+            saga.append(entry);
+        }
         Ok(saga)
     }
 
@@ -276,15 +301,19 @@ impl Active {
                 _ => {}
             }
         }
-        self.request_entries
-            .extend(entry.has_request().then_some(self.log_len));
-        match self.log_len {
-            0 => self.started_by = entry.cause,
-            _ => self.continued_by = entry.cause.or(self.continued_by),
+
+        if entry.has_request() {
+            self.request_entries.push(self.log_len);
+        }
+        if self.log_len == 0 {
+            self.started_by = entry.cause;
+        } else {
+            self.continued_by = entry.cause.or(self.continued_by);
         }
         if let Place::Waiting(_) = entry.place {
             self.earlier_outputs = Arc::clone(&self.outputs);
         }
+
         self.place = entry.place;
         self.log_len += 1;
     }
@@ -293,7 +322,9 @@ impl Active {
     pub(super) fn advance(&mut self, wall_time: u64) {
         let age = Duration::from_millis(wall_time.saturating_sub(self.started_at));
         self.now = self.now.max(age);
-        if self.machine.poll_timeout().is_some_and(|it| it <= self.now) {
+
+        let next_timeout = self.machine.poll_timeout();
+        if next_timeout.is_some_and(|at| at <= self.now) {
             self.machine.handle_timeout(self.now);
         }
     }
@@ -323,32 +354,39 @@ impl Active {
         record: &SagaLogRecord<Bytes>,
     ) -> (Vec<(u8, u64, Vec<u8>)>, usize) {
         let (key, size) = match record {
-            SagaLogRecord::StepCompleted(step, value) => ((*step, false), value.len()),
-            SagaLogRecord::StepCompensated(step) => ((*step, true), 0),
+            SagaLogRecord::StepCompleted(step, value) => ((*step, Phase::Execution), value.len()),
+            SagaLogRecord::StepCompensated(step) => ((*step, Phase::Compensation), 0),
             SagaLogRecord::Signaled(_, value) => return (Vec::new(), value.len()),
             _ => return (Vec::new(), 0),
         };
-        let writes = self.step_writes.remove(&key);
-        let size = size + writes.as_ref().map_or(0, size_of_writes);
-        (
-            writes.map(|it| take(&mut *it.lock())).unwrap_or_default(),
-            size,
-        )
+
+        let Some(writes) = self.step_writes.remove(&key) else {
+            return (Vec::new(), size);
+        };
+
+        let size = size + size_of_writes(&writes);
+        let writes = take(&mut *writes.lock());
+        (writes, size)
     }
 
     pub(super) fn cancel_attempts(&mut self, is_affected: impl Fn(usize) -> bool) {
-        let attempts = self.attempts.extract_if(.., |it| is_affected(it.step));
-        attempts.for_each(|it| it.abort.abort());
+        let affected = self
+            .attempts
+            .extract_if(.., |attempt| is_affected(attempt.step));
+        for attempt in affected {
+            attempt.abort.abort();
+        }
     }
 
     /// Creates the span of one attempt of `handler`.
     pub(super) fn span(&self, sagas: &SagaHost, step: usize, handler: Handler) -> Span {
         let tracer = sagas.engine.node.system.tracer();
-        let sagas = &*sagas.name;
-        let saga = &*self.id;
         if !tracer.is_enabled() {
             return Span::none();
         }
+
+        let sagas = &*sagas.name;
+        let saga = &*self.id;
         let step = self.definition.graph.name_of(step);
         let action = handler.name();
         let name = format!("{sagas} {action} {step}");
@@ -356,6 +394,7 @@ impl Active {
             parent: None, "step",
             sagas, saga, step, action, otel.name = name, otel.status_description = Empty
         );
+
         tracer.set_parent(&span, self.started_by);
         tracer.add_link(&span, self.continued_by);
         span
@@ -366,19 +405,24 @@ impl Active {
     pub(super) fn attempt(
         &mut self,
         executor: &Executor,
-        (run, id): (u64, StepId),
-        (step, handler): (usize, Handler),
+        run: u64,
+        id: StepId,
+        step: usize,
+        handler: Handler,
         span: Span,
     ) -> impl Future<Output = Option<Attempted>> + use<> {
         if handler == Handler::Compensate {
             // The step must not take effect after its compensation.
             self.cancel_attempts(|other| other == step);
         }
+
         let definition = &self.definition;
-        let writes = StepWrites::default();
-        let (name, stored_name) = (&definition.names[step], definition.graph.name_of(step));
-        let mut key = executor.idempotency_key((self.number, run), stored_name);
+        let name = &definition.names[step];
+        let stored_name = definition.graph.name_of(step);
+        let mut key = executor.idempotency_key(self.number, run, stored_name);
         key.completed_earlier = self.earlier_outputs.contains_key(name);
+
+        let writes = StepWrites::default();
         let context = StepContext::new(
             Arc::clone(&self.id),
             Arc::clone(&self.input.value),
@@ -388,6 +432,7 @@ impl Active {
             definition.version,
             Some(id),
         );
+
         let handlers = &definition.steps[step];
         let call = match handler {
             Handler::Execute => (handlers.execute)(context),
@@ -396,6 +441,7 @@ impl Active {
                 .map_ok(|()| Bytes::new())
                 .boxed(),
         };
+
         let limit = definition.step_configs[step].attempt_timeout;
         let (call, abort) = abortable(guard(call, limit, span));
         self.attempts.push(RunningAttempt {
@@ -403,6 +449,7 @@ impl Active {
             handler,
             abort,
         });
+
         call.map(move |result| {
             Some(Attempted {
                 step,
@@ -417,69 +464,96 @@ impl Active {
     /// it.
     pub(super) fn on_attempted(&mut self, attempted: Attempted, max_size: usize, sagas: &SagaHost) {
         let step = attempted.step;
-        let is_compensation = attempted.handler == Handler::Compensate;
-        let mut attempts = self.attempts.iter();
-        if let Some(index) =
-            attempts.position(|it| it.step == step && it.handler == attempted.handler)
-        {
+        let handler = attempted.handler;
+        let phase = handler.phase();
+
+        let is_same = |attempt: &RunningAttempt| attempt.step == step && attempt.handler == handler;
+        if let Some(index) = self.attempts.iter().position(is_same) {
             self.attempts.swap_remove(index);
         }
+
         let name = self.definition.graph.name_of(step);
-        let action = attempted.handler.name();
-        log_step((&sagas.name, &self.id), (name, action), &attempted.result);
+        log_step(&sagas.name, &self.id, name, handler, &attempted.result);
+
         let is_expected = match self.machine.steps()[step] {
-            StepState::Executing(_) | StepState::Resolving(_) => !is_compensation,
-            StepState::Compensating(_) => is_compensation,
+            StepState::Executing(_) | StepState::Resolving(_) => phase == Phase::Execution,
+            StepState::Compensating(_) => phase == Phase::Compensation,
             _ => false,
         };
         if !is_expected {
             return;
         }
-        let size = size_of_writes(&attempted.writes);
+
         let error = attempted.result.as_ref().err();
         let retry_after = error.map_or(Duration::ZERO, StepError::requested_delay);
-        let outcome = match attempted.result {
-            Ok(_) if size > max_size => self.note_error(
-                step,
-                format!("its records take {size} bytes, but the limit is {max_size}"),
-                StepOutcome::Unknown,
-            ),
-            Ok(value) => {
-                self.errors.remove(&step);
-                if size > 0 {
-                    self.step_writes
-                        .insert((step, is_compensation), attempted.writes);
-                }
-                StepOutcome::Completed(self.limit_result(step, value, max_size - size))
-            }
-            Err(StepError::Refused(reason)) => self.note_error(step, reason, StepOutcome::Refused),
-            Err(StepError::Unknown(error) | StepError::RetryAfter { error, .. }) => {
-                self.note_error(step, error, StepOutcome::Unknown)
-            }
-        };
+        let outcome = self.note_result(attempted, max_size);
         self.report_failures(step, sagas);
+
         let has_succeeded = matches!(outcome, StepOutcome::Completed(_));
-        self.handle(match is_compensation {
-            true => Input::CompensationFinished(step, has_succeeded),
-            false => Input::StepFinished(step, outcome),
+        self.handle(match phase {
+            Phase::Execution => Input::StepFinished(step, outcome),
+            Phase::Compensation => Input::CompensationFinished(step, has_succeeded),
         });
+
         if let Some(retry) = self.machine.retry(step) {
             let backoff = &self.definition.step_configs[step].backoff;
             let random = sagas.engine.node.system.random();
             let delay = retry_delay(backoff, retry.attempts(), retry_after, random);
             self.handle(Input::DelayRetry { step, delay });
         }
-        if let (Some(failures), Some(retry)) =
-            (self.errors.get_mut(&step), self.machine.retry(step))
+
+        // The retry is read again, so that it is stored with its delay.
+        if let Some(failures) = self.errors.get_mut(&step)
+            && let Some(retry) = self.machine.retry(step)
         {
-            (failures.retry, self.has_new_errors) = (Some(retry), true);
+            failures.retry = Some(retry);
+            self.has_new_errors = true;
+        }
+    }
+
+    /// Keeps the error or the records of an attempt, and returns its outcome for the machine.
+    fn note_result(&mut self, attempted: Attempted, max_size: usize) -> StepOutcome<Bytes> {
+        let Attempted {
+            step,
+            handler,
+            result,
+            writes,
+        } = attempted;
+        let size = size_of_writes(&writes);
+
+        match result {
+            Ok(_) if size > max_size => {
+                let error = format!("its records take {size} bytes, but the limit is {max_size}");
+                self.note_error(step, error);
+                StepOutcome::Unknown
+            }
+            Ok(value) => {
+                self.errors.remove(&step);
+                if size > 0 {
+                    self.step_writes.insert((step, handler.phase()), writes);
+                }
+                StepOutcome::Completed(self.limit_result(step, value, max_size - size))
+            }
+            Err(StepError::Refused(reason)) => {
+                self.note_error(step, reason);
+                StepOutcome::Refused
+            }
+            Err(StepError::Unknown(error) | StepError::RetryAfter { error, .. }) => {
+                self.note_error(step, error);
+                StepOutcome::Unknown
+            }
         }
     }
 
     /// Returns the record of the failures, if a step has scheduled a retry since the last call.
     pub(super) fn take_failures(&mut self) -> Option<Vec<u8>> {
-        self.has_stored_errors |= self.has_new_errors;
-        take(&mut self.has_new_errors).then(|| encode(&self.errors))
+        if !self.has_new_errors {
+            return None;
+        }
+
+        self.has_new_errors = false;
+        self.has_stored_errors = true;
+        Some(encode(&self.errors))
     }
 
     /// The step has taken effect, so it completes even if its result cannot be stored.
@@ -487,6 +561,7 @@ impl Active {
         if value.len() <= limit {
             return value;
         }
+
         let saga = &*self.id;
         let step = self.definition.graph.name_of(step);
         let size = value.len();
@@ -510,6 +585,7 @@ impl Active {
         else {
             return;
         };
+
         sagas.failed_attempts.fetch_add(1, Ordering::Relaxed);
         if *attempts >= QUIET_ATTEMPTS
             && let Some(suppressed) = sagas.engine.admit_warning("step")
@@ -528,15 +604,16 @@ impl Active {
         }
     }
 
-    fn note_error<T>(&mut self, step: usize, mut error: String, outcome: T) -> T {
+    fn note_error(&mut self, step: usize, mut error: String) {
         error.truncate(error.floor_char_boundary(MAX_ERROR_LEN));
+
         let saga = &*self.id;
         let name = self.definition.graph.name_of(step);
         tracing::debug!(saga, step = name, error, "saga step attempt failed");
+
         let failures = self.errors.entry(step).or_default();
         failures.attempts = failures.attempts.saturating_add(1);
         failures.last_error = error;
-        outcome
     }
 
     pub(super) fn waiting_steps(&self) -> Vec<WaitingStep> {
@@ -556,10 +633,12 @@ impl Active {
                 ..ActiveSaga::default()
             };
         }
+
         let graph = &self.definition.graph;
         let states = self.machine.steps();
         let stuck = graph.steps().zip(states);
         let stuck = stuck.filter(|(_, state)| **state == StepState::Stuck);
+
         let errors = self.errors.iter();
         let failing = errors.filter(|(step, _)| states[**step] != StepState::Compensated);
         let failing = failing.map(|(step, failures)| FailedStep {
@@ -567,6 +646,7 @@ impl Active {
             attempts: failures.attempts,
             error: failures.last_error.clone(),
         });
+
         ActiveSaga {
             id: self.id.to_string(),
             waiting: self.waiting_steps(),
@@ -586,10 +666,13 @@ impl Active {
             .outputs
             .get(&self.definition.names[last])
             .filter(|_| has_result);
+
         let unit = || codec::encode(1, &()).unwrap_or_default().into();
         match self.machine.outcome() {
             // Without a value, the last step only waits, or an operator has skipped it.
-            Some(SagaOutcome::Completed) => Ok(value.map_or_else(unit, |it| it.record.clone())),
+            Some(SagaOutcome::Completed) => {
+                Ok(value.map_or_else(unit, |output| output.record.clone()))
+            }
             _ => Err(self.aborted.clone().unwrap_or(Aborted::Cancelled)),
         }
     }
@@ -601,6 +684,7 @@ impl Active {
             SignalState::TimedOut => Some((name.to_owned(), None)),
             SignalState::Open | SignalState::Closed => None,
         };
+
         let steps = self.definition.graph.steps().enumerate();
         Outcome {
             result: self.result(),
@@ -624,17 +708,16 @@ async fn guard(
     limit: Duration,
     span: Span,
 ) -> Result<Bytes, StepError> {
-    let call = poll_fn(
-        |cx| match catch_panic(|| span.in_scope(|| call.as_mut().poll(cx))) {
-            Ok(poll) => poll,
-            Err(panic) => Poll::Ready(Err(panic.into())),
-        },
-    );
+    let call = poll_fn(|cx| {
+        let polled = catch_panic(|| span.in_scope(|| call.as_mut().poll(cx)));
+        polled.unwrap_or_else(|panic| Poll::Ready(Err(panic.into())))
+    });
     let late = |_| {
         StepError::Unknown(format!(
             "the attempt exceeded `attempt_timeout` ({limit:?})"
         ))
     };
+
     let result = timeout(limit, call).await.map_err(late).flatten();
     if let Err(error) = &result {
         span.record("otel.status_description", display(error));
@@ -642,17 +725,21 @@ async fn guard(
     result
 }
 
-/// Logs the end of one attempt of a step. `action` names its handler.
+/// Logs the end of one attempt of a step.
 fn log_step(
-    (sagas, saga): (&str, &str),
-    (step, action): (&str, &str),
+    sagas: &str,
+    saga: &str,
+    step: &str,
+    handler: Handler,
     result: &Result<Bytes, StepError>,
 ) {
+    let action = handler.name();
     let outcome = match result {
         Ok(_) => "succeeds",
         Err(StepError::Refused(_)) => "is refused",
         Err(_) => "has an unknown outcome",
     };
+
     tracing::trace!(
         target: TARGET,
         sagas,

@@ -12,8 +12,7 @@ use super::host::SagaHost;
 use super::wire::{Action, Answer, Denial, Order, SagaRequest};
 use crate::durable::sagas::{TYPE_PREFIX, key_of, max_value_size, shard_of_saga};
 use crate::durable::{EntityRuntime, Refusal};
-use crate::saga::SagaError;
-use crate::saga::SagasInfo;
+use crate::saga::{SagaError, SagasInfo};
 use crate::statistics::Sample;
 
 /// The hint for a caller that a full partition has refused. Its sagas are probably in a backoff.
@@ -31,8 +30,10 @@ impl SagaClient {
     pub(crate) async fn undelivered_start(&self, id: &str) -> Result<Option<Action>, SagaError> {
         let start = self.runtime.undelivered_start(&self.name, id).await;
         let start = start.map_err(|error| SagaError::Unavailable(error.to_string()))?;
-        Ok(start
-            .map(|(sender_type, it)| Action::for_entity(&sender_type, &it.sender, &it.messages[0])))
+
+        Ok(start.map(|(sender_type, channel)| {
+            Action::for_entity(&sender_type, &channel.sender, &channel.messages[0])
+        }))
     }
 
     pub(crate) fn new(runtime: &EntityRuntime, name: &str) -> Self {
@@ -90,24 +91,28 @@ impl SagaClient {
             timeout,
             cause: self.system().tracer().current(),
         };
-        let request = |reply| Order {
+        let order = |reply| Order {
             request: Box::new(request),
             reply,
         };
+
         let name = &*self.entity_type;
         let key = key_of(partition);
-        let refusal = match self.runtime.router().ask(name, key, timeout, request).await {
+        let refusal = match self.runtime.router().ask(name, key, timeout, order).await {
             Ok(Answer::Denied(denial)) => return Err(denial.into_error(id)),
             Ok(answer) => return Ok(answer),
             Err(unanswered) => unanswered.refusal,
         };
+
         if self.system().terminated().now_or_never().is_some() {
             return Err(SagaError::Stopped);
         }
+
         let name = &self.name;
         let text = refusal.text();
+        let is_past_deadline = Deadline::current().is_some_and(Deadline::is_expired);
         Err(SagaError::Unavailable(match refusal {
-            _ if Deadline::current().is_some_and(Deadline::is_expired) => format!(
+            _ if is_past_deadline => format!(
                 "the caller's deadline passed before partition {partition} of {name:?} answered"
             ),
             Refusal::Failed(_) => format!("partition {partition} of {name:?} failed: {text}"),

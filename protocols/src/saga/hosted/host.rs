@@ -80,29 +80,23 @@ impl SagaHost {
         start: Box<StartFn>,
     ) -> BoxFuture<'a, Result<(), SpawnError>> {
         Box::pin(async move {
-            let config = &definitions[0].config;
-            if config.max_running == 0 || config.max_due_timers == 0 {
-                let text = format!(
-                    "cannot start the sagas {name:?}: `max_running` and `max_due_timers` must not \
-                     be 0"
-                );
-                return Err(SpawnError::Failed(Failure::message(text)));
-            }
-            if let Err(problem) = definitions
-                .iter()
-                .try_for_each(|definition| definition.validate())
-            {
+            if let Err(problem) = validate(&definitions) {
                 let text = format!("cannot start the sagas {name:?}: {problem}");
                 return Err(SpawnError::Failed(Failure::message(text)));
             }
+
             let client = SagaClient::new(runtime, name);
             let config = DurableConfig::default()
-                .max_backlog(config.max_due_timers)
+                .max_backlog(definitions[0].config.max_due_timers)
                 // An outcome fails only while no node hosts its entity, which parks it if need be.
                 .max_attempts(u32::MAX);
             let engine = SharedEngine::new(runtime.node(), client.entity_type(), config, &[]);
-            let capabilities = definitions.iter().map(|it| it.capability()).collect();
+            let capabilities = definitions
+                .iter()
+                .map(|definition| definition.capability())
+                .collect();
             let registered = RegisteredType::new(&engine, capabilities, None);
+
             let channels = (0..PARTITIONS).map(|_| mpsc::channel(QUEUE_LEN));
             let (queues, receivers): (Vec<_>, Vec<_>) = channels.unzip();
             let sagas = Arc::new(Self {
@@ -118,14 +112,16 @@ impl SagaHost {
                 start,
                 queues,
             });
+
             let hosted = Arc::clone(&sagas);
             let actor = move |key: &str| PartitionActor {
                 sagas: Arc::clone(&hosted),
-                partition: (0..PARTITIONS).find(|it| key_of(*it) == key),
+                partition: (0..PARTITIONS).find(|partition| key_of(*partition) == key),
                 shard: None,
             };
             let entities = runtime.host(registered, actor).await?;
             runtime.router().add_sagas(name, Arc::<Self>::clone(&sagas));
+
             for (partition, orders) in (0..).zip(receivers) {
                 let task = Arc::clone(&sagas).run_partition(partition, orders);
                 runtime.spawn_worker(&entities, task.boxed());
@@ -142,9 +138,11 @@ impl SagaHost {
     ) -> Infallible {
         let number = self.engine.node.sharding.shard_of(key_of(partition));
         let mut retry = Retry::new(RETRY_DELAYS, &self.engine.node.system);
+
         loop {
             let leased = self.engine.wait_for_shard(number);
             let shard = refuse_during(&mut orders, &not_owned(), leased).await;
+
             match SagaPartition::open(&self, partition, shard).await {
                 Ok(mut open) => {
                     retry.reset();
@@ -164,6 +162,7 @@ impl SagaHost {
                             "cannot open a partition of sagas; retrying"
                         );
                     }
+
                     refuse_during(&mut orders, &refusal, retry.wait()).await;
                 }
             }
@@ -173,7 +172,7 @@ impl SagaHost {
     /// Returns the registered definition that has the step graph with `fingerprint`.
     pub(super) fn definition(&self, fingerprint: u32) -> Option<&Arc<AnyDefinition>> {
         let mut definitions = self.definitions.iter();
-        definitions.find(|it| it.fingerprint == fingerprint)
+        definitions.find(|definition| definition.fingerprint == fingerprint)
     }
 
     /// Prepares the saga `id` with its definition, or else with `fallback`. The error is the reason
@@ -186,9 +185,12 @@ impl SagaHost {
     ) -> Result<Resumable, String> {
         let definition = self.definition(start.fingerprint).or(fallback).cloned();
         let definition = definition.ok_or("it was started with steps that this release lacks")?;
+
         let input = self.definitions[0].decode_input(id, &start.input);
         let input = input.map_err(|error| error.to_string())?;
-        let plan = definition.plan_for(&input).map_err(|it| it.to_string())?;
+
+        let plan = definition.plan_for(&input);
+        let plan = plan.map_err(|error| error.to_string())?;
         Ok(Resumable {
             definition,
             input,
@@ -206,14 +208,15 @@ impl SagaHost {
         for Messages { sender, messages } in channels {
             let mut receipt = Receipt::default();
             for message in messages {
-                let (position, body) = (message.position, &message.body);
-                let result = match position.is_timer() {
-                    true => self.wake(id, position).await,
-                    false => {
-                        let start = Action::for_entity(sender_type, &sender, &message);
-                        self.start_for_entity(id, body, start).await
-                    }
+                let position = message.position;
+                let body = &message.body;
+                let result = if position.is_timer() {
+                    self.wake(id, position).await
+                } else {
+                    let start = Action::for_entity(sender_type, &sender, &message);
+                    self.start_for_entity(id, body, start).await
                 };
+
                 match result {
                     Ok(()) => receipt.handled += 1,
                     Err(SagaError::DuplicateId) if body.callback.is_some() => {
@@ -245,16 +248,18 @@ impl SagaHost {
     ) -> Result<(), SagaError> {
         let tracer = self.engine.node.system.tracer();
         let sagas = &*self.name;
-        let span = match tracer.is_enabled() {
-            true => info_span!(
+        let span = if tracer.is_enabled() {
+            info_span!(
                 "start",
                 sagas,
                 saga = id,
                 otel.name = format!("{sagas} start")
-            ),
-            false => Span::none(),
+            )
+        } else {
+            Span::none()
         };
         tracer.set_parent(&span, body.cause.as_deref().copied());
+
         (self.start)(id.to_owned(), start).instrument(span).await
     }
 
@@ -272,12 +277,14 @@ impl SagaHost {
             failed_attempts: self.failed_attempts.load(Ordering::Relaxed),
             ..SagasInfo::default()
         };
+
         for gauges in &self.gauges {
             info.in_flight += gauges.running.load(Ordering::Relaxed);
             info.waiting += gauges.waiting.load(Ordering::Relaxed);
             let stuck = gauges.stuck.lock();
             info.stuck.extend(stuck.iter().map(ToString::to_string));
         }
+
         info.stuck.sort_unstable();
         info
     }
@@ -296,6 +303,19 @@ impl SagaRecipient for SagaHost {
     ) -> BoxFuture<'a, Result<Vec<Receipt>, Refusal>> {
         Box::pin(self.deliver_in_order(sender_type, id, channels))
     }
+}
+
+/// Returns an error that names the first invalid setting of `definitions`.
+fn validate(definitions: &[Arc<AnyDefinition>]) -> Result<(), String> {
+    let config = &definitions[0].config;
+    if config.max_running == 0 || config.max_due_timers == 0 {
+        return Err("`max_running` and `max_due_timers` must not be 0".to_owned());
+    }
+
+    for definition in definitions {
+        definition.validate()?;
+    }
+    Ok(())
 }
 
 /// Awaits `future`, and refuses the requests that arrive in the meantime.
@@ -329,6 +349,7 @@ impl Actor for PartitionActor {
         let Some(partition) = self.partition else {
             return Ok(());
         };
+
         let engine = &self.sagas.engine;
         let shard = engine.node.sharding.shard_of(key_of(partition));
         match engine.enter(shard).await {

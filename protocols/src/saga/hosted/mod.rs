@@ -12,6 +12,7 @@
 
 mod active;
 mod client;
+mod commits;
 mod host;
 mod partition;
 mod requests;

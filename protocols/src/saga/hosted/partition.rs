@@ -1,13 +1,12 @@
 //! [`SagaPartition`]: runs the sagas of one partition while this node has the lease on its shard.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::mem::take;
+use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map};
+use std::mem::{replace, take};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::{BoxFuture, Either, select, try_join};
 use futures::stream::FuturesUnordered;
 use greenroom_machine::Machine;
@@ -15,22 +14,19 @@ use greenroom_protocols_core::saga::{Input, Output, SagaOutcome};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::active::{Active, Attempted, Handler, Records, Wakeup};
+use super::active::{Active, Attempted, Handler, Wakeup};
+use super::commits::{RESERVED_RUNS, Unwritten, is_misplaced};
 use super::host::{Gauges, SagaHost};
-use super::stored::{Entry, Head, Keys, Place, RUNNING, StoredSaga, WAITING, scan_all};
+use super::stored::{Head, Keys, Place, RUNNING, StoredSaga, scan_all};
 use super::wire::{Action, Answer, Caller, Order};
 use crate::durable::sagas::{key_of, max_value_size};
 use crate::durable::{
-    Address, AwaitedWrite, BacklogLimit, Commit, Destination, EntityKeys, MAX_MILLIS, OwnedShard,
-    Position, Queued, Refusal, ShardKey, StepId, TaskError, Woken, decode, encode, millis,
-    next_event, not_owned, successor,
+    AwaitedWrite, Commit, OwnedShard, Refusal, StepId, Woken, decode, encode, next_event,
+    not_owned, successor,
 };
 use crate::journal::cluster_id_of;
 use crate::saga::Executor;
 use crate::saga::stand_in::{StandIn, StoredSteps};
-
-/// The numbers of runs that one write of the head reserves.
-const RESERVED_RUNS: u64 = 1 << 10;
 
 /// A partition that was restored from a backup, or has lost writes, must not repeat an epoch or the
 /// number of a run. So both are at least the cluster's ID, followed by the wall clock in this many
@@ -44,7 +40,11 @@ pub(super) const MAX_SLEEP: Duration = Duration::from_secs(24 * 60 * 60);
 pub(super) enum Event {
     Loaded(Arc<str>, Result<StoredSaga, Refusal>),
     /// An attempt of the saga with this ID and number has ended.
-    Attempted(Arc<str>, u64, Attempted),
+    Attempted {
+        id: Arc<str>,
+        number: u64,
+        attempted: Attempted,
+    },
     /// The write with this sequence number is durable, or has failed and is repeated.
     Written {
         sequence: u64,
@@ -57,20 +57,36 @@ pub(super) enum Event {
 }
 
 pub(super) enum Slot {
-    /// The requests that wait for the load, and whether the saga is listed as running.
-    Loading(Vec<(Action, Caller)>, bool),
+    Loading(PendingLoad),
     Active(Box<Active>),
     /// The records of the saga are unusable, for the given reason.
     Suspended(String),
 }
 
-/// A commit of a saga that is not durable yet.
-struct Unwritten {
-    sequence: u64,
-    id: Arc<str>,
-    /// The number by which the machine knows the write.
-    write: Option<u64>,
-    ended_run: Option<u64>,
+/// A saga that is being read from the store.
+pub(super) struct PendingLoad {
+    /// The requests that wait for the load.
+    pub(super) waiting: Vec<(Action, Caller)>,
+    /// Whether the saga is listed as running.
+    pub(super) is_running: bool,
+}
+
+impl PendingLoad {
+    /// Returns the load of a saga that is listed as running, and that no request has asked for.
+    pub(super) const fn of_running() -> Self {
+        Self {
+            waiting: Vec::new(),
+            is_running: true,
+        }
+    }
+
+    /// Returns the load of a saga that is needed only for a request.
+    pub(super) fn for_request(action: Action, caller: Caller) -> Self {
+        Self {
+            waiting: vec![(action, caller)],
+            is_running: false,
+        }
+    }
 }
 
 pub(super) struct SagaPartition {
@@ -78,7 +94,7 @@ pub(super) struct SagaPartition {
     pub(super) keys: Keys,
     pub(super) shard: OwnedShard,
     pub(super) executor: Executor,
-    head: Head,
+    pub(super) head: Head,
     /// For each definition that the partition has had, by its fingerprint.
     pub(super) stand_ins: Arc<BTreeMap<u32, StandIn>>,
     pub(super) slots: BTreeMap<Arc<str>, Slot>,
@@ -92,7 +108,8 @@ pub(super) struct SagaPartition {
     pub(super) sweep_at: Option<Instant>,
     pub(super) events: FuturesUnordered<BoxFuture<'static, Event>>,
     timers: BTreeSet<(Instant, Arc<str>)>,
-    unwritten: VecDeque<Unwritten>,
+    /// The commits that are not durable yet, oldest first.
+    pub(super) unwritten: VecDeque<Unwritten>,
 }
 
 impl SagaPartition {
@@ -105,11 +122,13 @@ impl SagaPartition {
         let engine = &sagas.engine;
         let keys = Keys { partition };
         shard.flush(AwaitedWrite::Last).await?;
+
         let head = shard.get(keys.head());
         let mut commit = Commit::default();
         let listed = scan_all(&shard, keys.listed_after(RUNNING, ""));
         let stand_ins = Self::load_stand_ins(sagas, keys, &shard, &mut commit);
         let (listed, stand_ins) = try_join(listed, stand_ins).await?;
+
         let head = head.await?.as_deref().map(decode).transpose()?;
         let mut head = head.unwrap_or_else(|| Head {
             executor: Executor::new_name(&engine.node.system, sagas.definitions[0].graph.name()),
@@ -117,18 +136,20 @@ impl SagaPartition {
             reserved: 0,
             waiting: 0,
         });
+
         let cluster_id = u64::from(cluster_id_of(shard.ownership.owner.epoch));
         let floor = cluster_id << CLOCK_BITS | engine.wall_time().min((1 << CLOCK_BITS) - 1);
-        let next = head.reserved.max(floor << RUN_BITS);
+        let next_run = head.reserved.max(floor << RUN_BITS);
         head.epoch = floor.max(head.epoch + 1);
-        head.reserved = next + RESERVED_RUNS;
+        head.reserved = next_run + RESERVED_RUNS;
+
         let runs = listed.iter().map(|(_, run)| decode(run));
         let runs = runs.collect::<Result<_, _>>()?;
         let mut this = Self {
             sagas: Arc::clone(sagas),
             keys,
             shard,
-            executor: Executor::new(head.executor.clone(), head.epoch, next, runs),
+            executor: Executor::new(head.executor.clone(), head.epoch, next_run, runs),
             head,
             stand_ins: Arc::new(stand_ins),
             slots: BTreeMap::new(),
@@ -140,11 +161,13 @@ impl SagaPartition {
             timers: BTreeSet::new(),
             unwritten: VecDeque::new(),
         };
+
         commit.put(keys.head(), encode(&this.head));
         let sequence = this.shard.add_to_write(commit)?;
         this.shard.flush(AwaitedWrite::Sequence(sequence)).await?;
+
         for (key, _) in listed {
-            this.load(Keys::listed(&key).into(), Vec::new(), true);
+            this.load(Keys::listed(&key).into(), PendingLoad::of_running());
         }
         this.update_gauges();
         Ok(this)
@@ -157,22 +180,25 @@ impl SagaPartition {
         shard: &OwnedShard,
         commit: &mut Commit,
     ) -> Result<BTreeMap<u32, StandIn>, Refusal> {
-        let (mut stand_ins, known) = (BTreeMap::new(), &sagas.definitions);
+        let known = &sagas.definitions;
+        let mut stand_ins = BTreeMap::new();
+
         let range = keys.steps(0)..successor(&keys.steps(u32::MAX));
         for (key, value) in scan_all(shard, range).await? {
             let fingerprint = key.last_chunk().copied().map_or(0, u32::from_be_bytes);
-            stand_ins.insert(
-                fingerprint,
-                StandIn::new(fingerprint, &decode(&value)?, known),
-            );
+            let steps: StoredSteps = decode(&value)?;
+            stand_ins.insert(fingerprint, StandIn::new(fingerprint, &steps, known));
         }
+
         for definition in known {
-            stand_ins.entry(definition.fingerprint).or_insert_with(|| {
+            let fingerprint = definition.fingerprint;
+            if let btree_map::Entry::Vacant(entry) = stand_ins.entry(fingerprint) {
                 let steps = StoredSteps::of(definition);
-                commit.put(keys.steps(definition.fingerprint), encode(&steps));
-                StandIn::new(definition.fingerprint, &steps, known)
-            });
+                commit.put(keys.steps(fingerprint), encode(&steps));
+                entry.insert(StandIn::new(fingerprint, &steps, known));
+            }
         }
+
         Ok(stand_ins)
     }
 
@@ -212,15 +238,15 @@ impl SagaPartition {
         if self.sweep_at.is_some_and(|at| at <= now) {
             self.sweep(now);
         }
+
         while self.timers.first().is_some_and(|(at, _)| *at <= now)
             && let Some((_, id)) = self.timers.pop_first()
         {
             self.update(&id, |saga| {
                 // The wall clock may have been set back.
-                saga.now = saga
-                    .timer
-                    .take()
-                    .map_or(saga.now, |it| it.saga_time.max(saga.now));
+                if let Some(timer) = saga.timer.take() {
+                    saga.now = saga.now.max(timer.saga_time);
+                }
             })?;
         }
         Ok(())
@@ -229,7 +255,11 @@ impl SagaPartition {
     fn on_event(&mut self, event: Event) -> Result<(), Refusal> {
         match event {
             Event::Loaded(id, stored) => self.on_loaded(id, stored),
-            Event::Attempted(id, number, attempted) => {
+            Event::Attempted {
+                id,
+                number,
+                attempted,
+            } => {
                 let max_size = self.max_value_size();
                 let now = self.sagas.engine.wall_time();
                 let sagas = Arc::clone(&self.sagas);
@@ -254,10 +284,12 @@ impl SagaPartition {
         if !is_durable {
             self.shard.check_owned()?;
         }
-        let is_written = |it: &&Unwritten| is_durable && it.sequence <= sequence;
+
+        let is_written = |commit: &&Unwritten| is_durable && commit.sequence <= sequence;
         let count = self.unwritten.iter().take_while(is_written).count();
         let written: Vec<_> = self.unwritten.drain(..count).collect();
         self.await_first_write();
+
         for commit in written {
             if let Some(run) = commit.ended_run {
                 self.executor.end_run(run);
@@ -272,10 +304,12 @@ impl SagaPartition {
         Ok(())
     }
 
-    fn await_first_write(&self) {
+    /// Has [`Event::Written`] follow the write of the oldest commit that is not durable yet.
+    pub(super) fn await_first_write(&self) {
         let Some(&Unwritten { sequence, .. }) = self.unwritten.front() else {
             return;
         };
+
         let shard = self.shard.clone();
         self.events.push(Box::pin(async move {
             let is_durable = shard.flush(AwaitedWrite::Sequence(sequence)).await.is_ok();
@@ -295,6 +329,7 @@ impl SagaPartition {
         let Some(mut saga) = self.take_active(id) else {
             return Ok(());
         };
+
         change(&mut saga);
         self.drive(saga)
     }
@@ -302,7 +337,7 @@ impl SagaPartition {
     /// Takes the saga `id` out of its slot. It must then be passed to [`drive`](Self::drive).
     pub(super) fn take_active(&mut self, id: &str) -> Option<Box<Active>> {
         let slot = self.slots.get_mut(id)?;
-        match std::mem::replace(slot, Slot::Suspended(String::new())) {
+        match replace(slot, Slot::Suspended(String::new())) {
             Slot::Active(saga) => Some(saga),
             other => {
                 *slot = other;
@@ -319,11 +354,13 @@ impl SagaPartition {
             }
             return Ok(());
         }
+
         if let Some(failures) = saga.take_failures() {
             let mut commit = Commit::default();
             commit.put(self.keys.failures(&saga.id), failures);
             self.shard.add_to_write(commit)?;
         }
+
         saga.advance(self.sagas.engine.wall_time());
         while let Some(output) = saga.machine.poll_output() {
             match output {
@@ -335,10 +372,12 @@ impl SagaPartition {
                 Output::Finished(outcome) => self.on_finished(&saga, outcome),
             }
         }
+
         // Without any record, after the first part of a large write.
-        if saga.machine.is_durable() && self.is_misplaced(&saga) {
+        if saga.machine.is_durable() && is_misplaced(&saga) {
             self.persist(&mut saga, None, Vec::new())?;
         }
+
         let is_durable = saga.is_durable();
         let is_resident = !is_durable || matches!(saga.place, Place::Running(_));
         if is_durable {
@@ -346,31 +385,42 @@ impl SagaPartition {
                 reply.send(Ok(answer));
             }
         }
-        self.set_timer(&mut saga, is_resident);
+
+        let timeout = saga.machine.poll_timeout().filter(|_| is_resident);
+        self.set_timer(&mut saga, timeout);
+
         if is_resident {
             self.slots.insert(Arc::clone(&saga.id), Slot::Active(saga));
-            return Ok(());
+        } else {
+            self.unload(&mut saga);
         }
-        self.slots.remove(&saga.id);
-        saga.cancel_attempts(|_| true);
-        let mut replies = take(&mut saga.settled);
-        let mut answer = Answer::Done;
-        if saga.place == Place::Finished {
-            replies.extend(self.watchers.remove(&saga.id).unwrap_or_default());
-            answer = Answer::Finished(saga.result());
-        }
-        replies
-            .into_iter()
-            .for_each(|it| it.send(Ok(answer.clone())));
         Ok(())
     }
 
-    fn set_timer(&mut self, saga: &mut Active, is_resident: bool) {
-        let next = saga.machine.poll_timeout().filter(|_| is_resident);
-        let next = next.map(|next| next.min(saga.now.saturating_add(MAX_SLEEP)));
-        if next == saga.timer.map(|it| it.saga_time) {
+    /// Frees the slot of a saga that has finished or only waits, and answers those who await that.
+    fn unload(&mut self, saga: &mut Active) {
+        self.slots.remove(&saga.id);
+        saga.cancel_attempts(|_| true);
+
+        let mut callers = take(&mut saga.settled);
+        let answer = if saga.place == Place::Finished {
+            callers.extend(self.watchers.remove(&saga.id).unwrap_or_default());
+            Answer::Finished(saga.result())
+        } else {
+            Answer::Done
+        };
+        for caller in callers {
+            caller.send(Ok(answer.clone()));
+        }
+    }
+
+    /// Replaces the timer of `saga` with one for `timeout`, which is in the saga's time.
+    fn set_timer(&mut self, saga: &mut Active, timeout: Option<Duration>) {
+        let next = timeout.map(|timeout| timeout.min(saga.now.saturating_add(MAX_SLEEP)));
+        if next == saga.timer.map(|timer| timer.saga_time) {
             return;
         }
+
         if let Some(Wakeup { at, .. }) = saga.timer.take() {
             self.timers.remove(&(at, Arc::clone(&saga.id)));
         }
@@ -388,6 +438,7 @@ impl SagaPartition {
         let Place::Running(run) = saga.place else {
             return;
         };
+
         let span = saga.span(&self.sagas, step, handler);
         let id = StepId {
             sender_type: Arc::clone(self.sagas.engine.name()),
@@ -396,7 +447,8 @@ impl SagaPartition {
             started_at: saga.started_at,
             index: step as u32,
         };
-        let attempt = saga.attempt(&self.executor, (run, id), (step, handler), span);
+        let attempt = saga.attempt(&self.executor, run, id, step, handler, span);
+
         let shard = self.shard.clone();
         let id = Arc::clone(&saga.id);
         let number = saga.number;
@@ -407,7 +459,11 @@ impl SagaPartition {
             }
 
             match attempt.await {
-                Some(attempted) => Event::Attempted(id, number, attempted),
+                Some(attempted) => Event::Attempted {
+                    id,
+                    number,
+                    attempted,
+                },
                 None => Event::Ended,
             }
         }));
@@ -419,14 +475,16 @@ impl SagaPartition {
         let failing = saga.status().failing;
         let error = failing
             .iter()
-            .find(|it| it.step == step)
-            .map(|it| &it.error);
+            .find(|failed| failed.step == step)
+            .map(|failed| &failed.error);
+
         tracing::error!(
             saga = id,
             step,
             error,
             "saga compensation exhausted its retries; fix the cause and resume the saga"
         );
+
         self.gauges().stuck.lock().insert(Arc::clone(&saga.id));
     }
 
@@ -443,233 +501,10 @@ impl SagaPartition {
         &self.sagas.gauges[usize::from(self.keys.partition)]
     }
 
-    fn update_gauges(&self) {
+    pub(super) fn update_gauges(&self) {
         let gauges = self.gauges();
         gauges.running.store(self.running, Ordering::Relaxed);
         gauges.waiting.store(self.head.waiting, Ordering::Relaxed);
-    }
-
-    /// Returns the wall time at which the timer of `saga` must be due, if it only waits.
-    fn due_time(saga: &Active) -> Option<u64> {
-        let until = saga.machine.waits_until()?;
-        let until = millis(until.saturating_add(Duration::from_nanos(999_999)));
-        Some(saga.started_at.saturating_add(until).clamp(1, MAX_MILLIS))
-    }
-
-    fn is_misplaced(&self, saga: &Active) -> bool {
-        match saga.place {
-            Place::Running(_) => Self::due_time(saga).is_some(),
-            Place::Waiting(timer) => Self::due_time(saga) != Some(timer.due),
-            Place::Finished => false,
-        }
-    }
-
-    /// Returns the place of `saga` in its current run, or in a new one.
-    pub(super) fn running_place(&self, place: Place) -> Place {
-        match place {
-            Place::Running(_) => place,
-            _ => Place::Running(self.executor.start_run()),
-        }
-    }
-
-    /// Adds `records` to the log, in as few commits as their size allows.
-    fn persist(
-        &mut self,
-        saga: &mut Active,
-        write: Option<u64>,
-        records: Records,
-    ) -> Result<(), Refusal> {
-        let mut commit = Commit::default();
-        let mut part = Vec::new();
-        let mut size = saga.start.as_ref().map_or(0, |start| start.input.len());
-        for record in records {
-            let (writes, record_size) = saga.take_writes(&record);
-            // Only the first record that an input causes has a size, so the log is valid up to it.
-            if size + record_size > self.max_value_size() && size > 0 {
-                let place = self.running_place(saga.place);
-                self.commit(saga, (take(&mut commit), take(&mut part)), place, None)?;
-                size = 0;
-            }
-            for (keyspace, index, value) in writes {
-                commit.put(self.keys.record(keyspace, index), value);
-            }
-            size += record_size;
-            part.push(record);
-        }
-        let place = match (saga.machine.outcome(), Self::due_time(saga), saga.place) {
-            (Some(_), ..) => Place::Finished,
-            (None, Some(due), Place::Waiting(timer)) if timer.due == due => saga.place,
-            (None, Some(due), _) => Place::Waiting(self.position(due)),
-            (None, None, place) => self.running_place(place),
-        };
-        self.commit(saga, (commit, part), place, write)
-    }
-
-    pub(super) fn position(&self, due: u64) -> Position {
-        let id = self.shard.next_id();
-        Position { due, id }
-    }
-
-    pub(super) fn commit(
-        &mut self,
-        saga: &mut Active,
-        (mut commit, records): (Commit, Records),
-        place: Place,
-        write: Option<u64>,
-    ) -> Result<(), Refusal> {
-        let previous = saga.place;
-        let is_new = saga.log_len == 0;
-        let entry = Entry {
-            time: saga.started_at.saturating_add(millis(saga.now)),
-            start: saga.start.take(),
-            cause: saga.cause.take(),
-            error: saga.abort_error(&records),
-            records,
-            place,
-        };
-        commit.put(self.keys.entry(&saga.id, saga.log_len), encode(&entry));
-        saga.append(&entry);
-        if is_new || place != previous {
-            let previous = Some(previous).filter(|_| !is_new);
-            self.relocate(&mut commit, &saga.id, previous, place);
-        }
-        let mark = || EntityKeys(key_of(self.keys.partition)).unfinished_saga(saga.number);
-        if place == Place::Finished {
-            commit.delete(mark());
-        } else if is_new {
-            commit.put(mark(), Vec::new());
-        }
-        match place {
-            Place::Waiting(_) => {
-                let steps = encode(&saga.waiting_steps());
-                commit.put(self.keys.listing(WAITING, &saga.id), steps);
-            }
-            Place::Finished => {
-                self.retain(&mut commit, saga);
-                self.answer_starter(&mut commit, saga);
-            }
-            Place::Running(_) => {}
-        }
-        // A saga that begins with a wait takes its number without being listed as running.
-        self.reserve(&mut commit, saga.number);
-        let committed = self.shard.commit(commit, BacklogLimit::Normal)?;
-        saga.unwritten += 1;
-        self.unwritten.push_back(Unwritten {
-            sequence: committed.sequence,
-            id: Arc::clone(&saga.id),
-            write,
-            ended_run: match previous {
-                Place::Running(run) if place != previous => Some(run),
-                _ => None,
-            },
-        });
-        if self.unwritten.len() == 1 {
-            self.await_first_write();
-        }
-        Ok(())
-    }
-
-    /// Keeps the next owner from using the number `run` again.
-    fn reserve(&mut self, commit: &mut Commit, run: u64) {
-        if run >= self.head.reserved {
-            self.head.reserved = run + RESERVED_RUNS;
-            commit.put(self.keys.head(), encode(&self.head));
-        }
-    }
-
-    /// Changes the indexes and the timer of the saga `id`.
-    fn relocate(&mut self, commit: &mut Commit, id: &Arc<str>, from: Option<Place>, to: Place) {
-        let keys = self.keys;
-        let waiting = self.head.waiting;
-        let sender = || Arc::from(key_of(keys.partition));
-        let name = Arc::clone(&self.sagas.name);
-        let address = Address {
-            destination: Destination::Sagas(name),
-            key: Arc::clone(id),
-        };
-        match from {
-            Some(Place::Running(_)) => {
-                commit.delete(keys.listing(RUNNING, id));
-                self.running -= 1;
-            }
-            Some(Place::Waiting(timer)) => {
-                commit.delete(keys.listing(WAITING, id));
-                commit.delete(ShardKey::Queue(timer).encode());
-                commit.remove_timer(self.shard.number(), sender(), address.clone(), timer);
-                self.head.waiting = waiting.saturating_sub(1);
-            }
-            Some(Place::Finished) | None => {}
-        }
-        match to {
-            Place::Running(run) => {
-                commit.put(keys.listing(RUNNING, id), encode(&run));
-                self.running += 1;
-                self.reserve(commit, run);
-            }
-            Place::Waiting(timer) => {
-                let entry = Queued::Message {
-                    sender: sender(),
-                    to: address,
-                    since: timer.due,
-                    body: Arc::default(),
-                };
-                commit.enqueue(timer, encode(&entry));
-                self.head.waiting += 1;
-            }
-            Place::Finished => {}
-        }
-        if self.head.waiting != waiting {
-            commit.put(keys.head(), encode(&self.head));
-        }
-        self.update_gauges();
-    }
-
-    /// Stores the outcome of `saga`, and schedules the deletion of its records.
-    fn retain(&self, commit: &mut Commit, saga: &Active) {
-        let context = self.shard.context();
-        let config = &self.sagas.definitions[0].config;
-        let key = self.keys.outcome(&saga.id);
-        let log = Bytes::from(self.keys.log(&saga.id));
-        let after = |retention| context.now.saturating_add(millis(retention));
-        let until = after(config.retention);
-        let history_until = after(config.history_retention).min(until);
-        let entries = 0..saga.log_len;
-        let (requests, history) = entries.partition(|it| saga.request_entries.contains(it));
-        // The log goes first, so that it never belongs to an earlier saga than the outcome.
-        for (at, expiry) in [
-            (history_until, Queued::ListExpiry(log.clone(), history)),
-            (until, Queued::ListExpiry(log, requests)),
-            (until, Queued::Expiry(vec![key.clone().into()])),
-        ] {
-            commit.enqueue(context.expiry_position(at), encode(&expiry));
-        }
-        commit.put(key, encode(&saga.outcome(history_until)));
-        if saga.has_stored_errors {
-            commit.delete(self.keys.failures(&saga.id));
-        }
-    }
-
-    /// Sends the outcome of `saga` to the entity that has started it, if that waits for it.
-    fn answer_starter(&self, commit: &mut Commit, saga: &Active) {
-        let Some(starter) = &saga.starter else {
-            return;
-        };
-        // The commit has two other copies of the result.
-        let limit = self.max_value_size() / 2;
-        let result = match saga.result() {
-            Ok(result) if (1..=limit).contains(&result.len()) => Ok(result),
-            Ok(_) => Err(TaskError::ResultLost(format!(
-                "it cannot be encoded, or exceeds {limit} bytes"
-            ))),
-            Err(aborted) => Err(TaskError::Refused(aborted.to_string())),
-        };
-        let body = starter.callback.body(result, None, saga.started_by);
-        let (sender, to) = (key_of(self.keys.partition).into(), starter.entity.clone());
-        self.shard
-            .context()
-            .enqueue_message(commit, sender, to, body);
-        // A saga must be able to finish, so new ones are refused instead.
-        commit.exceeds_backlog = true;
     }
 }
 

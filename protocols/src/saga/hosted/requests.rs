@@ -1,5 +1,6 @@
 //! How a [`SagaPartition`] loads sagas and answers requests.
 
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,12 +13,13 @@ use tokio::time::Instant;
 
 use super::active::Active;
 use super::host::SagaHost;
-use super::partition::{Event, MAX_SLEEP, SagaPartition, Slot};
+use super::partition::{Event, MAX_SLEEP, PendingLoad, SagaPartition, Slot};
 use super::stored::{Entry, Keys, Outcome, PAGE_LEN, Place, Start, StoredSaga, WAITING, history};
 use super::wire::{Action, Answer, Caller, Denial, SagaRequest, Starter};
 use crate::durable::sagas::{PARTITIONS, key_of};
 use crate::durable::{OwnedShard, RETRY_DELAYS, Refusal, Response, decode, last_number};
 use crate::host::Retry;
+use crate::saga::stand_in::StandIn;
 use crate::saga::{ActiveSaga, AnyDefinition, SagaInput, SagaState};
 
 /// The size at which a page of records ends, which is well below the limit of a remote message.
@@ -28,6 +30,15 @@ const INPUTS_PER_READ: usize = 64;
 
 /// The least time between two searches for callers that have given up.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A limit of the sagas in memory, relative to `max_running`.
+#[derive(Clone, Copy)]
+pub(super) enum Limit {
+    /// The limit up to which new sagas are started.
+    New,
+    /// Twice that, for sagas that exist already.
+    Existing,
+}
 
 impl SagaPartition {
     pub(super) fn on_request(
@@ -41,6 +52,7 @@ impl SagaPartition {
             timeout,
             cause,
         } = request;
+
         let deadline = Instant::now() + timeout.min(MAX_SLEEP);
         let (action, starter) = match action {
             Action::StartFor(input, starter) => (Action::Start(input), starter),
@@ -53,48 +65,59 @@ impl SagaPartition {
             starter,
         };
         self.sweep_at = Some(self.sweep_at.map_or(deadline, |at| at.min(deadline)));
-        let has_room = self.has_room(2);
+
         match action {
             Action::InFlight => reply.send(Ok(self.list_running(&id))),
             Action::History | Action::Waiting(_) | Action::Records(..) => {
                 self.query(id, action, reply);
             }
-            action => match (self.take_active(&id), self.slots.get_mut(&*id)) {
-                (Some(mut saga), _) => {
-                    self.serve(&mut saga, action, reply)?;
-                    return self.drive(saga);
-                }
-                (_, Some(Slot::Loading(waiting, _))) => {
-                    waiting.push((action, reply));
-                }
-                (_, Some(Slot::Suspended(reason))) => {
-                    reply.send(Ok(deny_suspended(&id, reason, &action)));
-                }
-                // A timer is retried until there is room, so refusing it must not read the store.
-                _ if matches!(action, Action::Wake(_)) && !has_room => {
-                    reply.send(Ok(self.overloaded()));
-                }
-                _ => self.load(id.into(), vec![(action, reply)], false),
-            },
+            action => self.dispatch(id, action, reply)?,
         }
         Ok(())
     }
 
-    /// Starts to load the saga `id`. No request would repeat that for one that `is_running`.
-    pub(super) fn load(&mut self, id: Arc<str>, waiting: Vec<(Action, Caller)>, is_running: bool) {
-        let is_likely_new = matches!(waiting[..], [(Action::Start(_) | Action::Run(_), _)]);
-        let slot = Slot::Loading(waiting, is_running);
-        self.slots.insert(Arc::clone(&id), slot);
+    /// Passes a request to the saga `id`, which is first loaded if it is not in memory.
+    fn dispatch(&mut self, id: String, action: Action, reply: Caller) -> Result<(), Refusal> {
+        if let Some(mut saga) = self.take_active(&id) {
+            self.serve(&mut saga, action, reply)?;
+            return self.drive(saga);
+        }
+
+        let has_room = self.has_room(Limit::Existing);
+        match self.slots.get_mut(&*id) {
+            Some(Slot::Loading(pending)) => pending.waiting.push((action, reply)),
+            Some(Slot::Suspended(reason)) => reply.send(Ok(deny_suspended(&id, reason, &action))),
+            // A timer is retried until there is room, so refusing it must not read the store.
+            _ if matches!(action, Action::Wake(_)) && !has_room => {
+                reply.send(Ok(self.overloaded()));
+            }
+            _ => self.load(id.into(), PendingLoad::for_request(action, reply)),
+        }
+        Ok(())
+    }
+
+    /// Starts to load the saga `id`. No request would repeat that for one that is running.
+    pub(super) fn load(&mut self, id: Arc<str>, pending: PendingLoad) {
+        let is_running = pending.is_running;
+        let is_likely_new = matches!(
+            pending.waiting[..],
+            [(Action::Start(_) | Action::Run(_), _)]
+        );
+        self.slots.insert(Arc::clone(&id), Slot::Loading(pending));
+
         let shard = self.shard.clone();
         let keys = self.keys;
         self.events.push(Box::pin(async move {
-            let is_transient = |it: &Refusal| is_running && matches!(it, Refusal::Unavailable(_));
+            let is_transient =
+                |refusal: &Refusal| is_running && matches!(refusal, Refusal::Unavailable(_));
             let load = || async {
-                match !is_likely_new || keys.exists(&shard, &id).await? {
-                    true => keys.load(&shard, &id).await,
-                    false => Ok(StoredSaga::default()),
+                if is_likely_new && !keys.exists(&shard, &id).await? {
+                    Ok(StoredSaga::default())
+                } else {
+                    keys.load(&shard, &id).await
                 }
             };
+
             let retry = Retry::new(RETRY_DELAYS, &shard.engine.node.system);
             let stored = retry.run(load, is_transient).await;
             Event::Loaded(id, stored)
@@ -106,66 +129,85 @@ impl SagaPartition {
         id: Arc<str>,
         stored: Result<StoredSaga, Refusal>,
     ) -> Result<(), Refusal> {
-        let Some(Slot::Loading(waiting, is_running)) = self.slots.remove(&id) else {
+        let Some(Slot::Loading(pending)) = self.slots.remove(&id) else {
             return Ok(());
         };
-        let StoredSaga { log, failures, .. } = match stored {
-            Ok(StoredSaga {
-                outcome: Some(outcome),
-                log,
-                ..
-            }) => {
-                for (action, reply) in waiting {
-                    let answer = self.serve_finished(&outcome, &log, action, &reply);
-                    reply.send(Ok(answer));
-                }
-                return Ok(());
-            }
-            Ok(stored) if stored.log.is_empty() && !is_running => return self.start(&id, waiting),
+        let is_running = pending.is_running;
+
+        let StoredSaga {
+            outcome,
+            log,
+            failures,
+        } = match stored {
             Ok(stored) => stored,
             Err(Refusal::Failed(reason)) => {
-                self.on_unusable(id, reason, waiting, is_running);
+                self.on_unusable(id, reason, pending);
                 return Ok(());
             }
             Err(refusal) => {
-                for (_, reply) in waiting {
+                for (_, reply) in pending.waiting {
                     reply.send(Err(refusal.clone()));
                 }
                 return Ok(());
             }
         };
+
+        if let Some(outcome) = outcome {
+            for (action, reply) in pending.waiting {
+                let answer = self.serve_finished(&outcome, &log, action, &reply);
+                reply.send(Ok(answer));
+            }
+            return Ok(());
+        }
+        if log.is_empty() && !is_running {
+            return self.start(&id, pending.waiting);
+        }
+
         let mut saga = match Active::restore(&self.sagas, &self.stand_ins, &id, &log, failures) {
             Ok(saga) => saga,
             Err(reason) => {
-                self.on_unusable(id, reason, waiting, is_running);
+                self.on_unusable(id, reason, pending);
                 return Ok(());
             }
         };
         if is_running && let Some(suspension) = &saga.suspension {
             self.report_suspended(&id, &suspension.reason);
         }
+
         // Sagas that wake up have room beyond the limit, so that new ones cannot keep them waiting.
-        if !is_running && saga.suspension.is_none() && !self.has_room(2) {
-            for (action, reply) in waiting {
+        let needs_room = !is_running && saga.suspension.is_none();
+        if needs_room && !self.has_room(Limit::Existing) {
+            for (action, reply) in pending.waiting {
                 self.serve_without_waking(&saga, &action, reply);
             }
             return Ok(());
         }
-        for (action, reply) in waiting {
+
+        for (action, reply) in pending.waiting {
             self.serve(&mut saga, action, reply)?;
         }
         self.drive(saga)
     }
 
-    /// Returns this partition's share of the limit of running sagas, times `factor`.
-    pub(super) fn limit(&self, factor: usize) -> usize {
-        let limit = self.sagas.definitions[0].config.max_running;
-        limit.div_ceil(PARTITIONS.into()).saturating_mul(factor)
+    /// Returns this partition's share of `limit`.
+    pub(super) fn share_of(&self, limit: Limit) -> usize {
+        let max_running = self.sagas.definitions[0].config.max_running;
+        let share = max_running.div_ceil(PARTITIONS.into());
+
+        match limit {
+            Limit::New => share,
+            Limit::Existing => share.saturating_mul(2),
+        }
     }
 
     /// Suspended sagas have a limit of their own, because they never make room.
-    fn has_room(&self, factor: usize) -> bool {
-        self.running.saturating_sub(self.suspended) < self.limit(factor)
+    fn has_room(&self, limit: Limit) -> bool {
+        self.running.saturating_sub(self.suspended) < self.share_of(limit)
+    }
+
+    /// Returns whether there is room for a new saga of `caller`, and for its outcome.
+    fn can_start(&self, caller: &Caller) -> bool {
+        self.has_room(Limit::New) && !self.is_store_full() && self.can_answer(caller)
     }
 
     fn is_store_full(&self) -> bool {
@@ -204,13 +246,15 @@ impl SagaPartition {
     ) -> Result<(), Denial> {
         if let Some(new) = &caller.starter {
             let is_repeat =
-                starter.is_some_and(|it| it.entity == new.entity && it.message == new.message);
+                starter.is_some_and(|old| old.entity == new.entity && old.message == new.message);
             return is_repeat.then_some(()).ok_or(Denial::DuplicateId);
         }
-        match self.sagas.definitions[0].is_same_input(stored, input) {
+
+        let definition = &self.sagas.definitions[0];
+        match definition.is_same_input(stored, input) {
             Ok(true) => Ok(()),
             Ok(false) => Err(Denial::DuplicateId),
-            Err(error) => match self.sagas.definitions[0].decode_input("", input) {
+            Err(error) => match definition.decode_input("", input) {
                 // It is the stored one that this release cannot read.
                 Ok(_) => Err(Denial::DuplicateId),
                 Err(_) => Err(Denial::Input(error)),
@@ -237,10 +281,9 @@ impl SagaPartition {
                     continue;
                 }
             };
+
             match self.decode_input(id, &record) {
-                Ok(_) if !self.has_room(1) || self.is_store_full() || !self.can_answer(&reply) => {
-                    reply.send(Ok(self.overloaded()))
-                }
+                Ok(_) if !self.can_start(&reply) => reply.send(Ok(self.overloaded())),
                 Ok(input) => match self.create(id, input, &reply) {
                     Ok(new) => on_started(saga.insert(new), &action, reply),
                     Err(error) => reply.send(Ok(Denial::Input(error).into())),
@@ -248,7 +291,11 @@ impl SagaPartition {
                 Err(answer) => reply.send(Ok(answer)),
             }
         }
-        saga.map_or(Ok(()), |saga| self.drive(saga))
+
+        if let Some(saga) = saga {
+            self.drive(saga)?;
+        }
+        Ok(())
     }
 
     fn create(
@@ -260,8 +307,17 @@ impl SagaPartition {
         let definition = &self.sagas.definitions[0];
         let machine = Saga::open(Duration::ZERO, definition.plan_for(&input)?, []);
         let number = self.executor.start_run();
-        let times = (self.sagas.engine.wall_time(), Duration::ZERO);
-        let mut saga = Active::new(Arc::clone(id), definition, (number, input), times, machine);
+        let started_at = self.sagas.engine.wall_time();
+
+        let mut saga = Active::new(
+            Arc::clone(id),
+            definition,
+            number,
+            input,
+            started_at,
+            Duration::ZERO,
+            machine,
+        );
         saga.start = Some(Start {
             fingerprint: definition.fingerprint,
             input: saga.input.record.clone(),
@@ -269,32 +325,29 @@ impl SagaPartition {
             deadline: definition.config.deadline,
             starter: caller.starter.clone(),
         });
-        (saga.cause, saga.starter) = (caller.cause, caller.starter.clone());
+        saga.cause = caller.cause;
+        saga.starter.clone_from(&caller.starter);
         Ok(saga)
     }
 
     /// Serves the requests for a saga whose records are unusable. If that should run, it stays in
     /// memory, so that operators see it.
-    fn on_unusable(
-        &mut self,
-        id: Arc<str>,
-        reason: String,
-        waiting: Vec<(Action, Caller)>,
-        is_running: bool,
-    ) {
-        for (action, reply) in waiting {
+    fn on_unusable(&mut self, id: Arc<str>, reason: String, pending: PendingLoad) {
+        for (action, reply) in pending.waiting {
             reply.send(Ok(deny_suspended(&id, &reason, &action)));
         }
-        if is_running {
+
+        if pending.is_running {
             self.report_suspended(&id, &reason);
             self.slots.insert(id, Slot::Suspended(reason));
         }
     }
 
     fn serve(&mut self, saga: &mut Active, action: Action, reply: Caller) -> Result<(), Refusal> {
-        match saga.suspension {
-            Some(_) => self.serve_suspended(saga, action, reply)?,
-            None => self.serve_active(saga, action, reply),
+        if saga.suspension.is_some() {
+            self.serve_suspended(saga, action, reply)?;
+        } else {
+            self.serve_active(saga, action, reply);
         }
         Ok(())
     }
@@ -307,16 +360,26 @@ impl SagaPartition {
             saga.advance(current.due);
         }
         saga.advance(self.sagas.engine.wall_time());
+
         let outcome = saga.machine.outcome();
         let answer = match action {
             Action::Start(ref input) | Action::Run(ref input) => {
                 match self.check_input(&saga.input.record, saga.starter.as_deref(), input, &reply) {
-                    Ok(()) => return on_started(saga, &action, reply),
+                    Ok(()) => {
+                        on_started(saga, &action, reply);
+                        return;
+                    }
                     Err(denial) => denial.into(),
                 }
             }
-            Action::Settled => return saga.settled.push(reply),
-            Action::Result => return self.watch(&saga.id, reply),
+            Action::Settled => {
+                saga.settled.push(reply);
+                return;
+            }
+            Action::Result => {
+                self.watch(&saga.id, reply);
+                return;
+            }
             Action::Status => state(match outcome {
                 Some(outcome) => SagaState::Finished(outcome),
                 None => SagaState::Active(saga.status()),
@@ -324,7 +387,10 @@ impl SagaPartition {
             Action::Signal(name, value) => serve_signal(saga, &name, value, &reply),
             // The timer is delivered again until its effect is durable.
             Action::Wake(_) => Answer::Done,
-            _ if outcome.is_some() => return saga.settled.push(reply),
+            _ if outcome.is_some() => {
+                saga.settled.push(reply);
+                return;
+            }
             Action::Cancel if saga.machine.is_irreversible() => Answer::Nothing,
             Action::Cancel => control(saga, Input::Cancel, &reply),
             Action::Resume => {
@@ -334,13 +400,17 @@ impl SagaPartition {
             Action::ForceFinish(outcome) => control(saga, Input::ForceFinish(outcome), &reply),
             _ => Answer::Nothing,
         };
+
         saga.answers.push((reply, answer));
     }
 
     /// Serves a request for a waiting saga for which there is no room in memory.
     fn serve_without_waking(&mut self, saga: &Active, action: &Action, reply: Caller) {
         let answer = match action {
-            Action::Result => return self.watch(&saga.id, reply),
+            Action::Result => {
+                self.watch(&saga.id, reply);
+                return;
+            }
             Action::Status => state(SagaState::Active(saga.status())),
             Action::Settled => Answer::Done,
             Action::Start(input) | Action::Run(input) => {
@@ -367,13 +437,14 @@ impl SagaPartition {
             }
             is_waiting
         };
+
         self.watchers.retain(|_, callers| {
             callers.retain(&mut keep);
             !callers.is_empty()
         });
         for slot in self.slots.values_mut() {
             match slot {
-                Slot::Loading(waiting, _) => waiting.retain(|(_, caller)| keep(caller)),
+                Slot::Loading(pending) => pending.waiting.retain(|(_, caller)| keep(caller)),
                 Slot::Active(saga) => {
                     saga.settled.retain(&mut keep);
                     saga.answers.retain(|(caller, _)| keep(caller));
@@ -381,6 +452,7 @@ impl SagaPartition {
                 Slot::Suspended(_) => {}
             }
         }
+
         self.sweep_at = next.map(|next| next.max(now + SWEEP_INTERVAL));
     }
 
@@ -395,9 +467,10 @@ impl SagaPartition {
             Action::Start(input) | Action::Run(input) => {
                 // The start is missing only while the records of the saga expire.
                 let start = log.first().and_then(|entry| entry.start.as_ref());
-                match start.map_or(Ok(()), |it| {
-                    self.check_input(&it.input, it.starter.as_deref(), &input, caller)
-                }) {
+                let checked = start.map_or(Ok(()), |start| {
+                    self.check_input(&start.input, start.starter.as_deref(), &input, caller)
+                });
+                match checked {
                     Ok(()) => Answer::Finished(outcome.result.clone()),
                     Err(denial) => denial.into(),
                 }
@@ -408,8 +481,9 @@ impl SagaPartition {
             })),
             Action::Signal(name, value) => {
                 let mut definitions = self.sagas.definitions.iter();
-                let definition = definitions.find(|it| it.signal_step(&name).is_some());
+                let definition = definitions.find(|known| known.signal_step(&name).is_some());
                 let definition = definition.unwrap_or(&self.sagas.definitions[0]);
+
                 let state = match outcome.signals.iter().find(|(other, _)| *other == name) {
                     Some((_, Some(step))) => {
                         let stored = log.iter().find_map(|entry| entry.signal(*step));
@@ -418,6 +492,7 @@ impl SagaPartition {
                     Some((_, None)) => SignalState::TimedOut,
                     None => SignalState::Closed,
                 };
+
                 let checked = check_signal(definition, &name, &value, |_| state);
                 checked.map_or_else(Answer::Denied, |_| Answer::Done)
             }
@@ -437,9 +512,10 @@ impl SagaPartition {
                     let is_listed = matches!(saga.place, Place::Running(_)) || saga.unwritten > 0;
                     is_listed.then(|| saga.status())
                 }
-                Slot::Loading(_, is_running) => is_running.then(|| bare_status(id, None)),
+                Slot::Loading(pending) => pending.is_running.then(|| bare_status(id, None)),
                 Slot::Suspended(reason) => Some(bare_status(id, Some(reason))),
             });
+
         Answer::Sagas(sagas.take(PAGE_LEN).collect())
     }
 
@@ -449,44 +525,68 @@ impl SagaPartition {
         let keys = self.keys;
         let shard = self.shard.clone();
         let stand_ins = Arc::clone(&self.stand_ins);
+
         let query = async move {
-            let mut size = 0;
-            let mut has_room = |(key, value): &(Vec<u8>, Vec<u8>)| {
-                let has_room = size < PAGE_SIZE;
-                size += key.len() + value.len();
-                has_room
-            };
-            Ok(match action {
+            match action {
                 Action::Waiting(limit) => {
-                    let listed = list_waiting(&sagas, keys, &shard, &id, limit).await?;
-                    Answer::Sagas(listed)
+                    let listed = list_waiting(&sagas, keys, &shard, &id, limit).await;
+                    listed.map(Answer::Sagas)
                 }
                 Action::Records(keyspace, first) => {
-                    let page = shard.scan(keys.records_from(keyspace, first), PAGE_LEN);
-                    let mut records = Vec::new();
-                    for (key, value) in page.await?.records.into_iter().take_while(&mut has_room) {
-                        records.push((last_number(&key)?, value.into()));
-                    }
-                    Answer::Records(records)
+                    read_records(keys, &shard, keyspace, first).await
                 }
-                _ => {
-                    let StoredSaga { outcome, log, .. } = keys.load(&shard, &id).await?;
-                    let is_whole =
-                        outcome.is_none_or(|it| sagas.engine.wall_time() < it.history_until);
-                    let first = log.first().filter(|_| is_whole);
-                    let start = first.and_then(|entry| entry.start.as_ref());
-                    let stand_in = start.and_then(|it| stand_ins.get(&it.fingerprint));
-                    stand_in.map_or(Answer::Nothing, |it| {
-                        Answer::History(history(&it.definition.graph, &log))
-                    })
-                }
-            })
+                _ => read_history(&sagas, &stand_ins, keys, &shard, &id).await,
+            }
         };
         self.events.push(Box::pin(async move {
             reply.send(query.await);
             Event::Ended
         }));
     }
+}
+
+/// Returns a page of the records of steps in `keyspace`, from the index `first` on.
+async fn read_records(
+    keys: Keys,
+    shard: &OwnedShard,
+    keyspace: u8,
+    first: u64,
+) -> Result<Answer, Refusal> {
+    let range = keys.records_from(keyspace, first);
+    let page = shard.scan(range, PAGE_LEN).await?;
+
+    let mut records = Vec::new();
+    let mut size = 0;
+    for (key, value) in page.records {
+        if size >= PAGE_SIZE {
+            break;
+        }
+        size += key.len() + value.len();
+        records.push((last_number(&key)?, value.into()));
+    }
+    Ok(Answer::Records(records))
+}
+
+/// Returns the history of the saga `id`, unless a part of it may have expired.
+async fn read_history(
+    sagas: &SagaHost,
+    stand_ins: &BTreeMap<u32, StandIn>,
+    keys: Keys,
+    shard: &OwnedShard,
+    id: &str,
+) -> Result<Answer, Refusal> {
+    let StoredSaga { outcome, log, .. } = keys.load(shard, id).await?;
+    let has_expired =
+        outcome.is_some_and(|outcome| sagas.engine.wall_time() >= outcome.history_until);
+    if has_expired {
+        return Ok(Answer::Nothing);
+    }
+
+    let start = log.first().and_then(|entry| entry.start.as_ref());
+    let Some(stand_in) = start.and_then(|start| stand_ins.get(&start.fingerprint)) else {
+        return Ok(Answer::Nothing);
+    };
+    Ok(Answer::History(history(&stand_in.definition.graph, &log)))
 }
 
 /// Returns up to `limit` waiting sagas whose IDs follow `after`.
@@ -499,13 +599,16 @@ async fn list_waiting(
 ) -> Result<Vec<ActiveSaga>, Refusal> {
     let range = keys.listed_after(WAITING, after);
     let page = shard.scan(range, limit.clamp(1, PAGE_LEN)).await?;
+
     let mut listed = Vec::new();
     for records in page.records.chunks(INPUTS_PER_READ) {
         let read_start = |(key, _): &(Vec<u8>, _)| shard.get(keys.entry(&Keys::listed(key), 0));
         let reads: Vec<_> = records.iter().map(read_start).collect();
+
         for ((key, value), read) in records.iter().zip(reads) {
             let id = Keys::listed(key);
-            let suspended = read.await?.and_then(|it| match decode::<Entry>(&it) {
+            let first = read.await?;
+            let suspended = first.and_then(|record| match decode::<Entry>(&record) {
                 Ok(entry) => sagas.prepare(&id, &entry.start?, None).err(),
                 Err(error) => Some(error.to_string()),
             });
@@ -554,9 +657,9 @@ fn control(saga: &mut Active, input: Input<Bytes>, caller: &Caller) -> Answer {
 }
 
 fn serve_signal(saga: &mut Active, name: &str, value: Bytes, caller: &Caller) -> Answer {
-    match check_signal(&saga.definition, name, &value, |step| {
-        saga.machine.signal(step)
-    }) {
+    let state_of = |step| saga.machine.signal(step);
+    let checked = check_signal(&saga.definition, name, &value, state_of);
+    match checked {
         Ok(step) => control(saga, Input::Signal(step, value), caller),
         Err(denial) => denial.into(),
     }
@@ -571,11 +674,13 @@ pub(super) fn check_signal<'a>(
 ) -> Result<usize, Denial> {
     let unknown = || Denial::UnknownSignal(name.to_owned(), definition.graph.name().to_owned());
     let step = definition.signal_step(name).ok_or_else(unknown)?;
+
     let state = state(step);
     let earlier = match state {
         SignalState::Received(earlier) => Some(&earlier[..]),
         _ => None,
     };
+
     let is_repeat = definition.check_signal(step, earlier, value);
     match (state, is_repeat.map_err(Denial::Input)?) {
         (SignalState::Open, _) | (SignalState::Received(_), true) => Ok(step),

@@ -212,15 +212,19 @@ impl Keys {
     /// Returns whether the saga `id` is stored. Unlike a scan, this needs only the filters of an
     /// LSM tree if it is not.
     pub(super) async fn exists(self, shard: &OwnedShard, id: &str) -> Result<bool, Refusal> {
-        let [outcome, start] = [self.outcome(id), self.entry(id, 0)].map(|key| shard.get(key));
+        let outcome = shard.get(self.outcome(id));
+        let start = shard.get(self.entry(id, 0));
+
         Ok(outcome.await?.is_some() || start.await?.is_some())
     }
 
     /// Reads the saga `id`, without the writes that are not acknowledged yet.
     pub(super) async fn load(self, shard: &OwnedShard, id: &str) -> Result<StoredSaga, Refusal> {
         let mut saga = StoredSaga::default();
-        let (outcome, failures) = (self.outcome(id), self.failures(id));
+        let outcome = self.outcome(id);
+        let failures = self.failures(id);
         let keys = outcome.clone()..successor(&failures);
+
         for (key, value) in scan_all(shard, keys).await? {
             if key == outcome {
                 saga.outcome = Some(decode(&value)?);
@@ -242,6 +246,7 @@ pub(super) async fn scan_all(
     loop {
         let page = shard.scan(keys.clone(), PAGE_LEN).await?;
         records.extend(page.records);
+
         match records.last() {
             Some((last, _)) if page.has_more => keys.start = successor(last),
             _ => return Ok(records),
@@ -251,8 +256,9 @@ pub(super) async fn scan_all(
 
 /// Returns the reason for an abort. `error` is the last one of its step.
 pub(super) fn aborted(graph: &StepGraph, cause: AbortCause, error: Option<&String>) -> Aborted {
-    let name = |it| graph.name_of(it).to_owned();
+    let name = |step| graph.name_of(step).to_owned();
     let error = error.cloned();
+
     match (cause, error.unwrap_or_default()) {
         (AbortCause::Refused(step), reason) => Aborted::Refused {
             step: name(step),
@@ -278,6 +284,7 @@ pub(super) fn waiting_step(step: &str, started_at: u64, until: Duration) -> Wait
 
 pub(super) fn history(graph: &StepGraph, log: &[Entry]) -> Vec<HistoryEvent> {
     use HistoryEventKind as Kind;
+
     let name = |step| graph.name_of(step).to_owned();
     let mut events = Vec::new();
     for entry in log {

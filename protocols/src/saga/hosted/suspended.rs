@@ -14,8 +14,8 @@ use greenroom_protocols_core::saga::{
 };
 
 use super::active::Active;
-use super::partition::SagaPartition;
-use super::requests::{check_signal, deny_suspended};
+use super::partition::{PendingLoad, SagaPartition};
+use super::requests::{Limit, check_signal, deny_suspended};
 use super::stored::Place;
 use super::wire::{Action, Answer, Caller, Denial};
 use crate::durable::{Commit, Refusal};
@@ -31,7 +31,9 @@ impl SagaPartition {
         reply: Caller,
     ) -> Result<(), Refusal> {
         saga.advance(self.sagas.engine.wall_time());
-        let (mut record, mut answer) = (None, Answer::Done);
+
+        let mut record = None;
+        let mut answer = Answer::Done;
         match action {
             Action::Signal(name, value) => match accept_signal(saga, &name, value) {
                 Ok(signaled) => record = signaled,
@@ -50,12 +52,13 @@ impl SagaPartition {
             }
             Action::ForceFinish(outcome) => record = Some(Record::Finished(outcome)),
             Action::Wake(timer) if saga.place != Place::Waiting(timer) => {}
-            Action::Wake(_) if self.suspended < self.limit(2) => self.store(saga, None)?,
+            Action::Wake(_) if self.has_room_for_suspended() => self.store(saga, None)?,
             action => {
                 let reason = saga.status().suspended.unwrap_or_default();
                 answer = deny_suspended(&saga.id, &reason, &action);
             }
         }
+
         if record.is_some() {
             saga.cause = reply.cause;
             self.store(saga, record)?;
@@ -64,36 +67,41 @@ impl SagaPartition {
         Ok(())
     }
 
+    fn has_room_for_suspended(&self) -> bool {
+        self.suspended < self.share_of(Limit::Existing)
+    }
+
     /// Adds `record` to the log, and lists the saga so that the next owner resumes it at once.
     fn store(&mut self, saga: &mut Active, record: Option<Record>) -> Result<(), Refusal> {
         let Some(suspension) = &mut saga.suspension else {
             return Ok(());
         };
+
         suspension.records.extend(record.clone());
         suspension.needs_reload |= matches!(record, Some(Record::AbortRequested(_)));
+
         let was_running = matches!(saga.place, Place::Running(_));
         let place = if let Some(Record::Finished(outcome)) = record {
             let plan = Arc::clone(&saga.definition.plan);
             saga.machine = Saga::open(saga.now, plan, suspension.records.drain(..));
             saga.suspension = None;
-            self.suspended -= usize::from(was_running);
+            if was_running {
+                self.suspended -= 1;
+            }
             self.on_finished(saga, outcome);
             Place::Finished
         } else if was_running {
             saga.place
-        } else if self.suspended < self.limit(2) {
+        } else if self.has_room_for_suspended() {
             self.report_suspended(&saga.id, &suspension.reason);
             self.running_place(saga.place)
         } else {
             // Without room in memory, a timer that is due has the same effect.
             Place::Waiting(self.position(self.sagas.engine.wall_time().max(1)))
         };
-        self.commit(
-            saga,
-            (Commit::default(), Vec::from_iter(record)),
-            place,
-            None,
-        )
+
+        let records = Vec::from_iter(record);
+        self.commit(saga, Commit::default(), records, place, None)
     }
 
     /// Counts and logs a saga that should run, and so stays in memory.
@@ -102,6 +110,7 @@ impl SagaPartition {
             let error = Denial::Suspended(reason.to_owned()).into_error(id);
             tracing::error!(suppressed, "{error}");
         }
+
         self.gauges().stuck.lock().insert(Arc::clone(id));
         self.suspended += 1;
     }
@@ -111,25 +120,33 @@ impl SagaPartition {
         if saga.unwritten > 0 {
             return Some(saga);
         }
+
         for (reply, answer) in saga.answers.drain(..) {
             reply.send(Ok(answer));
         }
+
         if !matches!(saga.place, Place::Running(_)) {
             self.slots.remove(&saga.id);
-        } else if saga.suspension.as_ref().is_some_and(|it| it.needs_reload) {
+            return None;
+        }
+
+        let suspension = saga.suspension.as_ref();
+        if suspension.is_some_and(|suspension| suspension.needs_reload) {
             self.gauges().stuck.lock().remove(&saga.id);
             self.suspended -= 1;
-            self.load(saga.id, Vec::new(), true);
-        } else {
-            return Some(saga);
+            self.load(saga.id, PendingLoad::of_running());
+            return None;
         }
-        None
+
+        Some(saga)
     }
 }
 
 /// Returns the record of a signal, unless that is a repeat.
 fn accept_signal(saga: &mut Active, name: &str, value: Bytes) -> Result<Option<Record>, Denial> {
-    let step = check_signal(&saga.definition, name, &value, |it| saga.machine.signal(it))?;
+    let state_of = |step| saga.machine.signal(step);
+    let step = check_signal(&saga.definition, name, &value, state_of)?;
+
     let is_new = saga.machine.signal(step) == SignalState::Open;
     saga.handle(Input::Signal(step, value.clone()));
     Ok(is_new.then_some(Record::Signaled(step, value)))

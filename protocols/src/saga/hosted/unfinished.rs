@@ -12,28 +12,26 @@ pub(crate) async fn visit_sagas(
     visit: &mut Visitor<'_>,
 ) -> Result<(), CommandError> {
     let scans = (0..PARTITIONS).map(|partition| {
-        let (keys, shard) = (
-            Keys { partition },
-            runtime.sharding().shard_of(key_of(partition)),
-        );
-        Scan::latest(
-            shard,
-            keys.listing(RUNNING, "")..keys.listed_after(WAITING, "").end,
-        )
+        let keys = Keys { partition };
+        let shard = runtime.sharding().shard_of(key_of(partition));
+        let listings = keys.listing(RUNNING, "")..keys.listed_after(WAITING, "").end;
+        Scan::latest(shard, listings)
     });
     let first_entry = |key: &[u8]| Keys { partition: key[1] }.entry(&Keys::listed(key), 0);
+
     let mut visit_start = |start: Start| {
         visit(name, StoredWork::Saga(start.fingerprint))?;
         start
             .starter
             .iter()
-            .try_for_each(|it| it.entity.visit(it.callback.work(), visit))
+            .try_for_each(|starter| starter.entity.visit(starter.callback.work(), visit))
     };
     let mut visit = |value: &[u8]| {
         // No release can resume a saga whose start is corrupt.
-        let start = decode::<Entry>(value).ok().and_then(|it| it.start);
+        let start = decode::<Entry>(value).ok().and_then(|entry| entry.start);
         Ok(start.into_iter().try_for_each(&mut visit_start))
     };
+
     let visited = runtime.visit_records(name, scans.collect(), Some(first_entry), &mut visit);
     visited.await.map(drop)
 }
