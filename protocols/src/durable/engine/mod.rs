@@ -25,6 +25,9 @@ mod timers;
 mod wakeups;
 mod writes;
 
+#[cfg(test)]
+mod tests;
+
 use std::sync::Arc;
 
 pub(crate) use self::admission::BacklogLimit;
