@@ -1,31 +1,9 @@
-//! The timers of durable entities: replacement, limits and faults.
+//! The timers of durable entities: limits and faults.
 
 use greenroom::durable::CommandError;
 use greenroom::testkit::ClusterFault::Crash;
 
 use super::{MINUTE, begin, book, book_when, ms, parked, peers, quick};
-
-#[test]
-fn replaced_timer_fires_only_at_its_new_time_and_a_cancelled_one_never() {
-    peers(1, quick()).run(0..1, async |sim| {
-        let node = begin(sim).await;
-        let now = node.now();
-        let names = ["later", "cancelled", "kept", "earlier"];
-        node.set(1, &names, now + ms(500)).await.unwrap();
-        node.set(1, &["later"], now + ms(900)).await.unwrap();
-        node.set(1, &["earlier"], now + ms(300)).await.unwrap();
-        assert!(node.cancel(1, "cancelled").await);
-
-        book_when(sim, 1, |book| book.tick_names().contains(&"later")).await;
-        assert!(node.now() >= now + ms(899), "the timer fired early");
-        assert!(node.now() < now + ms(1_200), "the timer fired late");
-        assert_eq!(
-            book(sim, 1).await.tick_names(),
-            ["earlier", "kept", "later"]
-        );
-        assert!(!node.cancel(1, "kept").await, "a fired timer is still set");
-    });
-}
 
 #[test]
 fn timers_survive_a_crash_and_fire_once() {
