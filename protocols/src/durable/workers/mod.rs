@@ -1,7 +1,7 @@
 //! The tasks that do the I/O of an [engine](super::engine). A panic in one is fatal.
 //!
 //! Each is a struct that asks the engine for work, does it, and reports the result. In between, it
-//! sleeps until its [`Wakeup`](super::effects::Wakeup), or until the time that the engine has named.
+//! sleeps until its [`Wakeup`](super::effects::Wakeup), or until a time that the engine names.
 //!
 //! # Design
 //!
