@@ -5,7 +5,8 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
+use greenroom::resilience::Backoff;
 use greenroom::testkit::{self, for_seeds};
 use greenroom::unstable::durable::store::ReplicatedEntityStore;
 use greenroom::{System, codec};
@@ -17,6 +18,7 @@ use greenroom_protocols::saga::{
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::durable::{start_log, start_runtime};
@@ -472,5 +474,38 @@ fn cancel_and_resume_wait_for_a_full_mailbox() {
         for is_as_expected in join_all(requests).await {
             assert!(is_as_expected.unwrap().unwrap());
         }
+    });
+}
+
+#[test]
+fn step_that_is_retried_without_a_delay_does_not_hold_up_requests() {
+    // The step then succeeds, so that the test fails instead of hanging.
+    const MAX_FAILURES: u32 = 20_000;
+
+    testkit::run(1, async |system| {
+        let (attempts, mut seen_attempts) = watch::channel(0);
+        let fail = move |_| {
+            attempts.send_modify(|count| *count += 1);
+            ready(match *attempts.borrow() {
+                ..MAX_FAILURES => Err(StepError::unknown("the breaker is open")),
+                _ => Ok(()),
+            })
+        };
+
+        let no_delay = StepConfig::default().backoff(Backoff::constant(Duration::ZERO));
+        let definition = SagaDefinition::<u8>::builder("order")
+            .retriable("ship", [], fail)
+            .step_config("ship", no_delay);
+        let orders = open(&system, &MemoryDisk::default(), definition.build().unwrap()).await;
+        let orders = orders.unwrap();
+
+        let request = async {
+            seen_attempts.wait_for(|count| *count > 1).await.unwrap();
+            orders.resume("a").await.unwrap();
+            *seen_attempts.borrow()
+        };
+        let (result, attempts_before_answer) = join(orders.run("a", 1), request).await;
+        assert!(result.unwrap().is_ok());
+        assert!(attempts_before_answer < MAX_FAILURES);
     });
 }

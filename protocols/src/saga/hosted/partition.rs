@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, Either, select, try_join};
+use futures::future::{BoxFuture, poll_immediate, try_join};
 use futures::stream::FuturesUnordered;
 use greenroom_machine::Machine;
 use greenroom_protocols_core::saga::{Input, Output, SagaOutcome};
 use tokio::sync::mpsc;
+use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
 
 use super::active::{Active, Attempted, Handler, Wakeup};
@@ -208,19 +209,34 @@ impl SagaPartition {
         let mut lost = pin!(shard.lost());
 
         loop {
-            let order = pin!(orders.recv());
+            let mut next_order = pin!(async {
+                tokio::select! {
+                    biased;
+                    () = &mut lost => Err(not_owned()),
+                    order = orders.recv() => order.ok_or_else(not_owned),
+                }
+            });
             let wake_at = self.wake_at();
-            let woken = next_event(&mut self.events, select(&mut lost, order), wake_at).await;
+            let woken = next_event(&mut self.events, &mut next_order, wake_at).await;
+            let (event, order) = match woken {
+                // A step that fails and is retried at once has an event ready in every round. So
+                // each round also takes an order, and counts against the budget of the task.
+                Woken::Job(event) => {
+                    consume_budget().await;
+                    (Some(event), poll_immediate(next_order).await)
+                }
+                Woken::Signal(order) => (None, Some(order)),
+                Woken::Timeout => (None, None),
+            };
 
             // A paused process can get here before it has noticed anything else.
             shard.check_lease()?;
-            match woken {
-                Woken::Job(event) => self.on_event(event)?,
-                Woken::Signal(Either::Right((Some(Order { request, reply }), _))) => {
-                    self.on_request(*request, reply)?;
-                }
-                Woken::Signal(_) => return Err(not_owned()),
-                Woken::Timeout => {}
+            let order = order.transpose()?;
+            if let Some(event) = event {
+                self.on_event(event)?;
+            }
+            if let Some(Order { request, reply }) = order {
+                self.on_request(*request, reply)?;
             }
 
             // After each event, so that a steady load does not hold up the timers.
