@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::future::ready;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures::future::{join, join_all};
@@ -18,7 +19,7 @@ use greenroom_protocols::saga::{
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::watch;
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use crate::durable::{start_log, start_runtime};
@@ -483,13 +484,18 @@ fn step_that_is_retried_without_a_delay_does_not_hold_up_requests() {
     const MAX_FAILURES: u32 = 20_000;
 
     testkit::run(1, async |system| {
-        let (attempts, mut seen_attempts) = watch::channel(0);
-        let fail = move |_| {
-            attempts.send_modify(|count| *count += 1);
-            ready(match *attempts.borrow() {
-                ..MAX_FAILURES => Err(StepError::unknown("the breaker is open")),
-                _ => Ok(()),
-            })
+        let attempts = Arc::new(AtomicU32::new(0));
+        let attempted = Arc::new(Notify::new());
+        let fail = {
+            let attempts = Arc::clone(&attempts);
+            let attempted = Arc::clone(&attempted);
+            move |_| {
+                attempted.notify_one();
+                ready(match attempts.fetch_add(1, Ordering::Relaxed) {
+                    ..MAX_FAILURES => Err(StepError::unknown("the breaker is open")),
+                    _ => Ok(()),
+                })
+            }
         };
 
         let no_delay = StepConfig::default().backoff(Backoff::constant(Duration::ZERO));
@@ -500,9 +506,9 @@ fn step_that_is_retried_without_a_delay_does_not_hold_up_requests() {
         let orders = orders.unwrap();
 
         let request = async {
-            seen_attempts.wait_for(|count| *count > 1).await.unwrap();
+            attempted.notified().await;
             orders.resume("a").await.unwrap();
-            *seen_attempts.borrow()
+            attempts.load(Ordering::Relaxed)
         };
         let (result, attempts_before_answer) = join(orders.run("a", 1), request).await;
         assert!(result.unwrap().is_ok());

@@ -1,8 +1,8 @@
 //! A seeded test of the [`Engine`] alone: no runtime, no clock and no threads.
 //!
 //! The test plays the entities, the workers and the store. A worker runs only if an effect has
-//! woken it, or its time has come, and its I/O ends at a random later step. After each transition the
-//! invariants must hold, and after each step no worker that sleeps may have work.
+//! woken it, or its time has come, and its I/O ends at a random later step. After each transition
+//! the invariants must hold, and after each step no worker that sleeps may have work.
 
 mod entities;
 mod model;
