@@ -162,7 +162,11 @@ impl Middleware for PipelineMiddleware {
             .await;
         let result = result.map(|(response, call)| until_body_ends(response, call));
         result.map_err(|error| match error {
-            CallError::Inner(error, ..) => error,
+            CallError::Inner(Error::Middleware(error), outcome, reason) => {
+                Error::Middleware(CallError::Inner(error, outcome, reason).flatten())
+            }
+            // Wrapping it to add the reason would make `is_timeout` and `is_connect` false.
+            CallError::Inner(error @ Error::Reqwest(_), ..) => error,
             CallError::Rejected(rejected, last_error) => {
                 let last_failure = last_failure.into_inner().map(Error::Reqwest);
                 rejection_error(rejected, last_failure.or(last_error))

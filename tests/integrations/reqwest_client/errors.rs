@@ -84,10 +84,10 @@ fn fail_to_sign<'a>(
 
 #[tokio::test]
 async fn inner_middleware_keeps_its_error_and_extensions() {
-    for (builder, method, attempts, is_rejected) in [
-        (retrying(), "GET", 3, false),
-        (retrying(), "POST", 1, false),
-        (with_breaker(retrying()), "GET", 1, true),
+    for (builder, method, attempts, is_rejected, reason) in [
+        (retrying(), "GET", 3, false, "`max_attempts` is reached"),
+        (retrying(), "POST", 1, false, "is not idempotent"),
+        (with_breaker(retrying()), "GET", 1, true, "breaker is open"),
     ] {
         let client = stack(Client::builder()).with(middleware(builder));
         let client = client.with(fail_to_sign).build();
@@ -99,6 +99,7 @@ async fn inner_middleware_keeps_its_error_and_extensions() {
             .unwrap_err();
         assert_eq!(extensions.get(), Some(&Attempts(attempts)));
         assert_eq!(error.rejected().is_some(), is_rejected);
+        assert!(error.to_string().contains(reason), "{error}");
         assert!(matches!(error, Error::Middleware(error) if error.is::<io::Error>()));
     }
 }
