@@ -27,21 +27,31 @@ struct Entry {
     error_type: TypeId,
     error_name: &'static str,
     /// Returns `None` for an error of another type.
-    classify: Arc<ClassifyAny>,
+    classify: Arc<ClassifyFound>,
 }
 
-type ClassifyAny = dyn Fn(&dyn Any) -> Option<Classification> + Send + Sync;
+type ClassifyFound = dyn Fn(Found<'_>) -> Option<Classification> + Send + Sync;
+
+/// Where a classifier looks for its type.
+#[derive(Clone, Copy)]
+enum Found<'a> {
+    Itself(&'a dyn Any),
+    Inside(&'a anyhow::Error),
+}
 
 impl ErrorClassifiers {
     /// Sets the classifier for errors of type `E`, also in all clones.
-    pub(crate) fn insert<E: 'static>(
+    pub(crate) fn insert<E: fmt::Display + fmt::Debug + Send + Sync + 'static>(
         &self,
         classify: impl Fn(&E) -> Classification + Send + Sync + 'static,
     ) {
         let entry = Entry {
             error_type: TypeId::of::<E>(),
             error_name: type_name::<E>(),
-            classify: Arc::new(move |error| error.downcast_ref().map(&classify)),
+            classify: Arc::new(move |found| match found {
+                Found::Itself(error) => error.downcast_ref().map(&classify),
+                Found::Inside(wrapper) => wrapper.downcast_ref().map(&classify),
+            }),
         };
 
         self.0.entries.rcu(|entries| {
@@ -63,14 +73,18 @@ impl ErrorClassifiers {
     /// unknown outcome.
     pub(crate) fn classify(&self, error: &dyn Any, error_name: &'static str) -> Classification {
         let entries = self.0.entries.load();
-        if let Some(classification) = entries.iter().find_map(|entry| (entry.classify)(error)) {
+        let look_up = |found| entries.iter().find_map(|entry| (entry.classify)(found));
+
+        let wrapper = error.downcast_ref::<anyhow::Error>();
+        let look_inside = || look_up(Found::Inside(wrapper?));
+        if let Some(classification) = look_up(Found::Itself(error)).or_else(look_inside) {
             return classification;
         }
 
-        // The compiler cannot see this mistake: a call may wrap its error, as `anyhow` does.
+        // The compiler cannot see this mistake, because each call can have another type.
         if !entries.is_empty() && !self.0.has_warned.swap(true, Ordering::Relaxed) {
             tracing::warn!(
-                "every error of type `{error_name}` counts as a failure, because `fails_when` was \
+                "an error of type `{error_name}` counts as a failure, because `fails_when` was \
                  given only for {self:?}; add one for this type"
             );
         }

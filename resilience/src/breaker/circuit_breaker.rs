@@ -148,7 +148,7 @@ impl CircuitBreaker {
     /// Says which errors of type `E` are failures in [`call`](Self::call). Default: all. Any other
     /// error counts as a success.
     #[must_use]
-    pub fn fails_when<E: 'static>(
+    pub fn fails_when<E: fmt::Display + fmt::Debug + Send + Sync + 'static>(
         self,
         is_failure: impl Fn(&E) -> bool + Send + Sync + 'static,
     ) -> Self {

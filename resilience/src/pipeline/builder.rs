@@ -1,5 +1,6 @@
 //! [`PipelineBuilder`]: lists the policies of a pipeline from outermost to innermost.
 
+use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
@@ -233,8 +234,9 @@ impl PipelineBuilder {
     /// Any other error, such as "not found", is the answer of a healthy service: it is returned
     /// without a retry or a fallback, and the policies count it as a success.
     ///
-    /// Call this once for each error type that the calls return. The first error of another type
-    /// logs a warning, and all such errors are failures. A call's own
+    /// Call this once for each error type that the calls return. It also finds an `E` inside an
+    /// `anyhow::Error`, unless there is a rule for `anyhow::Error` itself. The first error of
+    /// another type logs a warning, and all such errors are failures. A call's own
     /// [classifier](super::CallBuilder::classify) takes precedence, and the integrations for
     /// actors, reqwest, gRPC and SQL have their own.
     ///
@@ -253,7 +255,7 @@ impl PipelineBuilder {
     /// ```
     #[doc(alias = "ShouldHandle")]
     #[doc(alias = "recordException")]
-    pub fn fails_when<E: 'static>(
+    pub fn fails_when<E: fmt::Display + fmt::Debug + Send + Sync + 'static>(
         self,
         is_failure: impl Fn(&E) -> bool + Send + Sync + 'static,
     ) -> Self {
@@ -263,7 +265,7 @@ impl PipelineBuilder {
     /// Like [`fails_when`](Self::fails_when), but `classify` also says whether a failure may have
     /// had an effect. One that is [`Refused`](Classification::Refused) is retried even if the call
     /// is not idempotent.
-    pub fn classify_errors<E: 'static>(
+    pub fn classify_errors<E: fmt::Display + fmt::Debug + Send + Sync + 'static>(
         mut self,
         classify: impl Fn(&E) -> Classification + Send + Sync + 'static,
     ) -> Self {

@@ -1,6 +1,7 @@
 //! Tests of `fails_when` and `classify_errors`, which classify the errors of all calls.
 
 use std::future::ready;
+use std::io;
 
 use greenroom_support::logs::{Filter, Logs};
 
@@ -97,4 +98,30 @@ async fn each_type_has_its_own_rule_and_a_type_without_one_is_reported_once() {
         lines[0].contains("`u16`") && lines[0].contains("&str"),
         "{lines:?}"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn rule_applies_inside_an_anyhow_error_unless_that_has_its_own() {
+    let inner = builder().fails_when(|error: &io::Error| error.kind() != io::ErrorKind::NotFound);
+    let outer = builder().fails_when(|_: &anyhow::Error| true);
+    let both = inner.clone().fails_when(|_: &anyhow::Error| true);
+
+    let cases = [
+        (&inner, io::ErrorKind::NotFound, 1),
+        (&inner, io::ErrorKind::TimedOut, 2),
+        (&outer, io::ErrorKind::NotFound, 2),
+        (&both, io::ErrorKind::NotFound, 2),
+    ];
+    for (builder, kind, expected) in cases {
+        let pipeline = builder.clone().build().unwrap();
+        let mut attempts = 0;
+        let call = pipeline.call(|| {
+            attempts += 1;
+            let error = anyhow::Error::new(io::Error::from(kind));
+            ready(Err::<(), _>(error.context("cannot read the stock")))
+        });
+
+        assert!(call.await.is_err());
+        assert_eq!(attempts, expected, "{kind}");
+    }
 }

@@ -1,5 +1,6 @@
 //! Loading of a configuration file into a registry. A file is applied in full or not at all.
 
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -39,13 +40,16 @@ impl Registry {
     /// Says which errors of type `E` are failures, for all pipelines that this registry has loaded
     /// from files or will load. See
     /// [`PipelineBuilder::fails_when`](crate::pipeline::PipelineBuilder::fails_when).
-    pub fn fails_when<E: 'static>(&self, is_failure: impl Fn(&E) -> bool + Send + Sync + 'static) {
+    pub fn fails_when<E: fmt::Display + fmt::Debug + Send + Sync + 'static>(
+        &self,
+        is_failure: impl Fn(&E) -> bool + Send + Sync + 'static,
+    ) {
         self.classify_errors(from_predicate(is_failure));
     }
 
     /// Like [`fails_when`](Self::fails_when), but `classify` also says whether a failure may have
     /// had an effect.
-    pub fn classify_errors<E: 'static>(
+    pub fn classify_errors<E: fmt::Display + fmt::Debug + Send + Sync + 'static>(
         &self,
         classify: impl Fn(&E) -> Classification + Send + Sync + 'static,
     ) {
