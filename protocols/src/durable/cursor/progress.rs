@@ -14,6 +14,10 @@ use crate::host::retry_delay;
 /// The number of items that are read first. It is small, because their size is not known yet.
 const FIRST_PAGE_LEN: usize = 4;
 
+/// How long a caller is kept at least. The engine cannot see whether it still waits, so after this
+/// time it may be dropped, and then asks again.
+const MIN_WAIT: Duration = Duration::from_secs(1);
+
 /// The first handled item whose progress waits for the timer.
 #[derive(Clone, Copy)]
 pub(crate) struct Unsaved {
@@ -22,10 +26,30 @@ pub(crate) struct Unsaved {
     pub(crate) time: u64,
 }
 
+/// A caller that waits for the projection.
+struct Caller {
+    /// The uptime at which it has asked.
+    since: Duration,
+    reply: Response<()>,
+}
+
+impl Caller {
+    const fn new(now: Now, reply: Response<()>) -> Self {
+        Self {
+            since: now.uptime,
+            reply,
+        }
+    }
+
+    fn may_be_dropped(&self, now: Now) -> bool {
+        now.uptime.saturating_sub(self.since) >= MIN_WAIT
+    }
+}
+
 /// A caller that waits until the projection has reached `offset`.
 struct OffsetWaiter {
     offset: u64,
-    reply: Response<()>,
+    caller: Caller,
 }
 
 pub(crate) struct Cursor {
@@ -46,7 +70,7 @@ pub(crate) struct Cursor {
     pub(super) retry_at: Duration,
     waiters: Vec<OffsetWaiter>,
     /// The callers that have paused it, and wait until its round has ended.
-    pausers: Vec<Response<()>>,
+    pausers: Vec<Caller>,
 }
 
 impl Cursor {
@@ -124,16 +148,24 @@ impl Cursor {
 // The callers that wait.
 impl Cursor {
     /// Keeps `reply` until [`answer_waiters`](Self::answer_waiters) has an answer for `offset`.
-    pub(crate) fn add_waiter(&mut self, offset: u64, reply: Response<()>, effects: &mut Effects) {
+    pub(crate) fn add_waiter(
+        &mut self,
+        now: Now,
+        offset: u64,
+        reply: Response<()>,
+        effects: &mut Effects,
+    ) {
         // Searching only before the list grows keeps the cost per caller constant.
         if self.waiters.len() == self.waiters.capacity() {
-            let has_left = |waiter: &mut OffsetWaiter| !waiter.reply.is_awaited();
-            for waiter in self.waiters.extract_if(.., has_left) {
-                effects.push(Action::DropReply(waiter.reply));
+            let is_old = |waiter: &mut OffsetWaiter| waiter.caller.may_be_dropped(now);
+            for waiter in self.waiters.extract_if(.., is_old) {
+                effects.push(Action::DropReply(waiter.caller.reply));
             }
+            self.waiters.reserve(self.waiters.len());
         }
 
-        self.waiters.push(OffsetWaiter { offset, reply });
+        let caller = Caller::new(now, reply);
+        self.waiters.push(OffsetWaiter { offset, caller });
     }
 
     /// Answers the callers whose offsets have been reached. If the projection is stuck, the others
@@ -143,36 +175,39 @@ impl Cursor {
 
         let mut waiters = std::mem::take(&mut self.waiters);
         let is_answered = |waiter: &mut OffsetWaiter| is_stuck || self.has_reached(waiter.offset);
-        for OffsetWaiter { offset, reply } in waiters.extract_if(.., is_answered) {
+        for OffsetWaiter { offset, caller } in waiters.extract_if(.., is_answered) {
             let result = if self.has_reached(offset) {
                 Ok(())
             } else {
                 Err(Refusal::Unavailable("it is paused or failing".to_owned()))
             };
-            effects.push(Action::Reply(reply, result));
+            effects.push(Action::Reply(caller.reply, result));
         }
         self.waiters = waiters;
     }
 
     /// Keeps `reply` until the running round has ended.
-    pub(crate) fn add_pauser(&mut self, reply: Response<()>, effects: &mut Effects) {
+    pub(crate) fn add_pauser(&mut self, now: Now, reply: Response<()>, effects: &mut Effects) {
         debug_assert!(self.is_running, "only the end of a round answers a pauser");
-        for reply in self.pausers.extract_if(.., |reply| !reply.is_awaited()) {
-            effects.push(Action::DropReply(reply));
+        for pauser in self
+            .pausers
+            .extract_if(.., |pauser| pauser.may_be_dropped(now))
+        {
+            effects.push(Action::DropReply(pauser.reply));
         }
 
-        self.pausers.push(reply);
+        self.pausers.push(Caller::new(now, reply));
     }
 
     pub(crate) fn take_pausers(&mut self) -> Vec<Response<()>> {
-        std::mem::take(&mut self.pausers)
+        self.pausers.drain(..).map(|pauser| pauser.reply).collect()
     }
 
     /// Ends the cursor. Those who wait for it ask again.
     pub(super) fn close(self, effects: &mut Effects) {
-        let waiters = self.waiters.into_iter().map(|waiter| waiter.reply);
-        for reply in waiters.chain(self.pausers) {
-            effects.push(Action::DropReply(reply));
+        let waiters = self.waiters.into_iter().map(|waiter| waiter.caller);
+        for caller in waiters.chain(self.pausers) {
+            effects.push(Action::DropReply(caller.reply));
         }
     }
 }
@@ -257,5 +292,31 @@ impl Commit {
         let mut commit = Self::default();
         commit.put(ShardKey::Cursor(name).encode(), encode(cursor));
         commit
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn callers_of_a_hung_projection_are_kept_for_a_while_but_do_not_pile_up() {
+        let mut cursor = Cursor::new(StoredCursor::default());
+        cursor.is_running = true;
+        let mut effects = Effects::default();
+
+        // 100 callers of each kind in `MIN_WAIT`.
+        for count in 1..=5_000 {
+            let uptime = MIN_WAIT / 100 * count as u32;
+            let now = Now { uptime, wall: 0 };
+            cursor.add_waiter(now, 1, Response::ignored(), &mut effects);
+            cursor.add_pauser(now, Response::ignored(), &mut effects);
+
+            assert!((count.min(100)..=400).contains(&cursor.waiters.len()));
+            assert_eq!(cursor.pausers.len(), count.min(100));
+
+            let kept = cursor.waiters.len() + cursor.pausers.len();
+            assert_eq!(kept + effects.actions.len(), 2 * count);
+        }
     }
 }

@@ -4,9 +4,8 @@
 //!
 //! The shards, the delivery, the tasks and the projections are one value, because a commit must
 //! change all of them atomically. Each *transition* is a method that takes an event and the time.
-//! It never logs, wakes or awaits. What must happen afterward is among its [`Effects`], which the
-//! caller collects with [`Engine::take_effects`]. A transition takes no lock, with one exception:
-//! to forget the callers that no longer wait for a projection, it asks their reply slots.
+//! It never locks, logs, wakes or awaits. What must happen afterward is among its [`Effects`],
+//! which the caller collects with [`Engine::take_effects`].
 //!
 //! Each file has the transitions of one concern. No transition has to know which worker does the
 //! work that it adds: the tables note that work has arrived, and `wakeups` asks them.

@@ -26,7 +26,7 @@ impl Engine {
     ) {
         let name = &*request.name;
         let result = match request.control {
-            Control::Wait => return self.await_offset(ownership, name, feed_end, reply),
+            Control::Wait => return self.await_offset(now, ownership, name, feed_end, reply),
             Control::Pause => return self.pause(now, ownership, name, key, reply),
             Control::Resume => self.change_cursor(now, ownership, name, Cursor::resume),
             Control::CheckRebuild => self.check_rebuild(ownership, name, key),
@@ -66,6 +66,7 @@ impl Engine {
     /// Answers once the projection has reached `feed_end`, or else the current end of the feed.
     fn await_offset(
         &mut self,
+        now: Now,
         ownership: Ownership,
         name: &str,
         feed_end: Option<u64>,
@@ -87,7 +88,7 @@ impl Engine {
             Some(cursor) if cursor.stored.is_paused => "is paused".to_owned(),
             Some(cursor) => match &cursor.stored.error {
                 Some(error) => format!("is failing: {error}"),
-                None => return cursor.add_waiter(offset, reply, &mut self.effects),
+                None => return cursor.add_waiter(now, offset, reply, &mut self.effects),
             },
         };
 
@@ -112,7 +113,7 @@ impl Engine {
             && let Some(cursor) = self.projections.cursor_mut(ownership.shard, name)
             && cursor.is_running()
         {
-            return cursor.add_pauser(reply, &mut self.effects);
+            return cursor.add_pauser(now, reply, &mut self.effects);
         }
 
         let result = paused
