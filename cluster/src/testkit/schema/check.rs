@@ -1,21 +1,23 @@
 //! [`Schema`]: the entry point of the schema test.
 
 use std::any::type_name;
+use std::collections::BTreeSet;
 use std::fmt::{self, Debug, Display};
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use greenroom::codec;
-use greenroom::codec::reflection::MessageType;
+use greenroom::codec::reflection::{MessageType, StoredType};
 use greenroom::remote::RemoteMessage;
 use greenroom_sim::without_panic_output;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::comparison::compare;
 use super::description::Description;
 use super::file;
-use super::place::Prober;
+use super::place::{Prober, UserSamples};
 use super::release::Release;
 use crate::cluster::Cluster;
 use crate::testkit::simulation::{Application, Runner, Simulation};
@@ -57,8 +59,17 @@ const MODE: &str = "GREENROOM_GOLDEN";
 /// - `apply` and migrations run on small generated values, so a change that only affects others is
 ///   missed. So is a change of meaning, or of the text of your own key type, and one from a list
 ///   to a set, which drops duplicates.
+/// - In a type with samples, the test does not look into a field that is unset in all of them.
 /// - The result of a saga step on an entity is checked only as that entity's reply.
 /// - CRDTs, caches, Paxos registers, transactions and custom snapshots of logs are not covered.
+///
+/// The test passes with a warning that names the place if it cannot check:
+///
+/// - In a type with samples: a variant that needs a sample of its own, and the variants of an enum
+///   that is `untagged` or in such an enum, has `#[serde(other)]`, or has dozens of variants.
+/// - Which of two fields `apply` uses, if it knows only one value of their type.
+/// - Whether the recorded migration reads an optional field of a raised version, or a part of it
+///   that is recursive, needs samples, or is an enum with `other` or dozens of variants.
 #[must_use = "nothing is compared until `check` is called"]
 #[doc(alias = "Golden")]
 pub struct Schema {
@@ -87,19 +98,22 @@ impl Schema {
     ///
     /// The test asks for this if it cannot look into a type: one with serde's `tag`, `untagged` or
     /// `flatten`, a `serde_json::Value`, or one that rejects the generated values. Give a sample of
-    /// each variant, with all fields set, and with the same values in every run.
+    /// each variant, with all fields set, and with the same values in every run. The test
+    /// derives further values, such as those with `None` or another variant of a plain enum.
     ///
     /// # Panics
     ///
     /// Panics if `value` cannot be encoded, as with an `ActorRef` or a `Reply` in it.
     #[track_caller]
-    pub fn sample<T: Serialize>(mut self, value: &T) -> Self {
+    pub fn sample<T: Serialize + DeserializeOwned>(mut self, value: &T) -> Self {
         let sample = codec::canonical(value).expect("a sample must be serializable");
-        self.prober
-            .samples
-            .entry(type_name::<T>())
-            .or_default()
-            .insert(sample);
+
+        let entry = self.prober.samples.entry(type_name::<T>());
+        let samples = entry.or_insert_with(|| UserSamples {
+            stored: StoredType::of::<T>(),
+            values: BTreeSet::new(),
+        });
+        samples.values.insert(sample);
 
         self
     }
@@ -158,8 +172,8 @@ impl SchemaExt for Schema {
         }
 
         let mut warnings = check_file(&self.path, mode, &mut release)?;
-        for variant in &release.tracer.unsampled {
-            warnings += &format!("warning: the schema test has no sample of {variant}\n");
+        for unchecked in &release.unchecked {
+            warnings += &format!("warning: the schema test {unchecked}\n");
         }
 
         Ok(warnings)

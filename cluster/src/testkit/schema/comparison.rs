@@ -32,6 +32,7 @@ pub(super) fn compare(recorded: &Description, release: &mut Release) -> Vec<Find
         release,
         findings: Vec::new(),
         migrated: Vec::new(),
+        unchecked: BTreeSet::new(),
     };
 
     let components = &release.description.components;
@@ -54,14 +55,16 @@ pub(super) fn compare(recorded: &Description, release: &mut Release) -> Vec<Find
     let Comparison {
         mut findings,
         migrated,
+        unchecked,
         ..
     } = comparison;
+    release.unchecked.extend(unchecked);
 
     for earlier in migrated {
         let Description { components, types } = &mut release.description;
         let role = format!("v{} {}", earlier.version, earlier.role);
         let label = format!("of {} {role}", earlier.component);
-        let name = types.add(&label, Definition::Sampled(earlier.samples));
+        let name = types.add(&label, Definition::Sampled(earlier.samples.into()));
 
         let records = &mut components.entry(earlier.component).or_default().records;
         records.insert(role, Record::new(Format::TypeName(name), earlier.version));
@@ -76,6 +79,7 @@ struct Comparison<'a> {
     release: &'a Release,
     findings: Vec<Finding>,
     migrated: Vec<Migrated>,
+    unchecked: BTreeSet<String>,
 }
 
 struct Migrated {
@@ -169,7 +173,7 @@ impl Comparison<'_> {
                 is_state_or_event_broken |= matches!(check.role, Role::State | Role::Events);
                 self.findings.push(finding);
             } else if earlier.is_none() {
-                self.findings.extend(check.rollback());
+                self.findings.extend(check.rollback(&mut self.unchecked));
             }
 
             if !samples.is_empty() {

@@ -88,6 +88,8 @@ pub(super) struct Record {
     pub(super) format: Format,
     pub(super) version: u32,
     pub(super) next_version: NextVersion,
+    /// The type as which the migration reads the next version, without its optional fields.
+    pub(super) next_format: Option<Format>,
     /// The paths of the samples that the type itself rejects, such as 0 for a `NonZero`.
     pub(super) rejected: BTreeSet<String>,
 }
@@ -98,6 +100,7 @@ impl Record {
             format,
             version,
             next_version: NextVersion::Unsupported,
+            next_format: None,
             rejected: BTreeSet::new(),
         }
     }
@@ -128,8 +131,43 @@ pub(super) enum Definition {
         has_fallback: bool,
     },
     Newtype(Format),
-    /// A type that is known only by these encoded values.
-    Sampled(BTreeSet<Vec<u8>>),
+    Sampled(Samples),
+}
+
+/// The encoded values by which alone a type is known.
+#[derive(PartialEq)]
+pub(super) struct Samples {
+    pub(super) values: BTreeSet<Vec<u8>>,
+    /// What else the type accepts in a part of a value, by a name such as `01 value.note`. It is
+    /// `None` if the values have not been varied.
+    pub(super) variations: Option<BTreeMap<String, BTreeSet<Variation>>>,
+}
+
+impl From<BTreeSet<Vec<u8>>> for Samples {
+    fn from(values: BTreeSet<Vec<u8>>) -> Self {
+        Self {
+            values,
+            variations: None,
+        }
+    }
+}
+
+/// A change to one part of a sample.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Variation {
+    pub(super) usage: Usage,
+    /// The new content, such as `null`, `"Usd"` or `absent`.
+    pub(super) text: String,
+}
+
+/// What a type does with a value that it accepts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Usage {
+    Written,
+    /// It writes the value in another form, as with an alias or a default.
+    ReadOnly,
+    /// It writes the value, which is a limit of a primitive.
+    Extreme,
 }
 
 #[derive(PartialEq)]

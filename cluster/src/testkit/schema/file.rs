@@ -7,8 +7,8 @@ use serde_reflection::Format;
 
 use super::cbor;
 use super::description::{
-    Component, Definition, Description, Field, NextVersion, Record, SCALARS, SEPARATOR, Variant,
-    scalar, split_outside_brackets,
+    Component, Definition, Description, Field, NextVersion, Record, SCALARS, SEPARATOR, Samples,
+    Usage, Variant, Variation, scalar, split_outside_brackets,
 };
 
 /// The version of the syntax of the file.
@@ -35,6 +35,12 @@ const NEXT_VERSIONS: [(&str, NextVersion); 3] = [
     ("migrates the next version", NextVersion::Migrated),
     ("reads any version", NextVersion::ReadAsIs),
     ("misreads the next version", NextVersion::Misread),
+];
+
+const USAGES: [(&str, Usage); 3] = [
+    ("writes", Usage::Written),
+    ("reads", Usage::ReadOnly),
+    ("limit", Usage::Extreme),
 ];
 
 type Lines = BTreeMap<String, String>;
@@ -105,6 +111,9 @@ fn print_record(record: &Record) -> String {
     {
         parts.push((*text).to_owned());
     }
+    if let Some(format) = &record.next_format {
+        parts.push(format!("from {}", print_format(format)));
+    }
     parts.extend(record.rejected.iter().map(|path| format!("rejects {path}")));
 
     parts.join(SEPARATOR)
@@ -156,15 +165,33 @@ fn print_definition(definition: &Definition) -> (&'static str, Lines) {
         Definition::Newtype(format) => {
             ("newtype", [("of".to_owned(), print_format(format))].into())
         }
-        Definition::Sampled(samples) => {
-            let lines = (1..).zip(samples).map(|(number, sample)| {
-                let hex: Vec<_> = sample.iter().map(|byte| format!("{byte:02x}")).collect();
-                let line = [cbor::show(sample), hex.concat()].join(SEPARATOR);
-                (format!("{number:02}"), line)
-            });
-            ("samples", lines.collect())
-        }
+        Definition::Sampled(samples) => print_samples(samples),
     }
+}
+
+fn print_samples(samples: &Samples) -> (&'static str, Lines) {
+    let mut lines = Lines::new();
+    for (number, sample) in (1..).zip(&samples.values) {
+        let hex: Vec<_> = sample.iter().map(|byte| format!("{byte:02x}")).collect();
+        let line = [cbor::show(sample), hex.concat()].join(SEPARATOR);
+        lines.insert(format!("{number:02}"), line);
+    }
+
+    let Some(variations) = &samples.variations else {
+        return ("samples", lines);
+    };
+
+    for (name, variations) in variations {
+        let parts: Vec<_> = variations.iter().filter_map(print_variation).collect();
+        lines.insert(name.clone(), parts.join(SEPARATOR));
+    }
+
+    ("varied-samples", lines)
+}
+
+fn print_variation(variation: &Variation) -> Option<String> {
+    let (word, _) = USAGES.iter().find(|(_, usage)| *usage == variation.usage)?;
+    Some(format!("{word} {}", variation.text))
 }
 
 pub(super) fn print_format(format: &Format) -> String {
@@ -231,8 +258,14 @@ impl Parser<'_> {
                 has_fallback: kind != "enum",
             },
             "newtype" => Definition::Newtype(self.format(lines.get("of")?)?),
-            "samples" => {
-                Definition::Sampled(parse_lines(lines, parse_sample)?.into_values().collect())
+            "samples" => Definition::Sampled(parse_samples(lines)?.into()),
+            "varied-samples" => {
+                let lines = lines.clone().into_iter();
+                let (variations, values) = lines.partition(|(key, _)| key.contains(' '));
+                Definition::Sampled(Samples {
+                    values: parse_samples(&values)?,
+                    variations: Some(parse_lines(&variations, parse_variations)?),
+                })
             }
             _ => {
                 let lines = lines.clone().into_iter();
@@ -254,10 +287,16 @@ impl Parser<'_> {
         let next = NEXT_VERSIONS
             .iter()
             .find(|(text, _)| !flags(line, text).is_empty());
+        let next_format = match flags(line, "from ").first() {
+            Some(format) => Some(self.format(format)?),
+            None => None,
+        };
+
         Some(Record {
             format: self.format(line)?,
             version: flags(line, "version ").first()?.parse().ok()?,
             next_version: next.map_or(NextVersion::Unsupported, |(_, next)| *next),
+            next_format,
             rejected: flags(line, "rejects "),
         })
     }
@@ -317,6 +356,21 @@ fn parse_lines<T>(lines: &Lines, parse: impl Fn(&str) -> Option<T>) -> Option<BT
         .iter()
         .map(|(key, line)| Some((key.clone(), parse(line)?)))
         .collect()
+}
+
+fn parse_variations(line: &str) -> Option<BTreeSet<Variation>> {
+    let parse = |part: &str| {
+        let (word, text) = part.split_once(' ')?;
+        let (_, usage) = USAGES.into_iter().find(|(known, _)| *known == word)?;
+        let text = text.to_owned();
+        Some(Variation { usage, text })
+    };
+
+    line.split(SEPARATOR).map(parse).collect()
+}
+
+fn parse_samples(lines: &Lines) -> Option<BTreeSet<Vec<u8>>> {
+    lines.values().map(|line| parse_sample(line)).collect()
 }
 
 fn parse_sample(line: &str) -> Option<Vec<u8>> {

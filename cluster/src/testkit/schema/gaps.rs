@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_reflection::Format;
 
-use super::cbor;
-use super::description::{Definition, Field, Types, Variant};
+use super::description::{Definition, Field, Samples, Types, Usage, Variant};
 use super::file::print_format;
 use super::samples::integer_range;
+use super::{cbor, variations};
 
 pub(super) struct Gap {
     pub(super) kind: GapKind,
@@ -21,11 +21,20 @@ pub(super) struct Gap {
 }
 
 pub(super) enum GapKind {
-    UnknownVariant { owner: String },
+    UnknownVariant {
+        owner: String,
+    },
     UnknownField,
     MissingField,
-    OtherType { written: String, read: String },
+    OtherType {
+        written: String,
+        read: String,
+    },
     UnknownSample(String),
+    /// A variation of a sample, such as `.note = null`.
+    UnknownVariation(String),
+    /// Something that the reader may know, although its partial description lacks it.
+    Unchecked,
 }
 
 /// A format, with the types of its release.
@@ -33,12 +42,15 @@ pub(super) enum GapKind {
 pub(super) struct Side<'a> {
     pub(super) types: &'a Types,
     pub(super) format: &'a Format,
+    /// Whether its structs lack their optional fields, and its sampled types can be any type.
+    pub(super) is_partial: bool,
 }
 
 pub(super) fn find(writer: Side<'_>, reader: Side<'_>) -> Vec<Gap> {
     let mut search = Search {
         writer: writer.types,
         reader: reader.types,
+        is_reader_partial: reader.is_partial,
         visited: BTreeSet::new(),
         gaps: Vec::new(),
     };
@@ -50,6 +62,7 @@ pub(super) fn find(writer: Side<'_>, reader: Side<'_>) -> Vec<Gap> {
 struct Search<'a> {
     writer: &'a Types,
     reader: &'a Types,
+    is_reader_partial: bool,
     visited: BTreeSet<(String, String)>,
     gaps: Vec<Gap>,
 }
@@ -69,6 +82,11 @@ impl Search<'_> {
         self.add(member, kind, is_tolerated);
     }
 
+    fn add_unchecked(&mut self, member: &str) {
+        let is_tolerated = true;
+        self.add(member, GapKind::Unchecked, is_tolerated);
+    }
+
     fn compare(&mut self, member: &str, written: &Format, read: &Format) {
         use Definition::{Enum, Newtype, Sampled, Struct};
 
@@ -77,6 +95,16 @@ impl Search<'_> {
             self.writer.definition(written),
             self.reader.definition(read),
         );
+
+        let is_opaque = match definitions {
+            (Some(Newtype(_)), _) => false,
+            (Some(Sampled(written)), Some(Sampled(read))) => written.values != read.values,
+            (Some(Sampled(_)), _) | (_, Some(Sampled(_))) => true,
+            _ => false,
+        };
+        if is_opaque && self.is_reader_partial {
+            return self.add_unchecked(member);
+        }
 
         // Each pair of named types is compared only once, because a type can contain itself.
         if definitions != (None, None) {
@@ -111,13 +139,36 @@ impl Search<'_> {
             ) => {
                 self.variants(&owner, written, variants, *has_fallback);
             }
-            (Some(Sampled(written)), Some(Sampled(read))) => {
-                for sample in written.difference(read) {
-                    let kind = GapKind::UnknownSample(cbor::show(sample));
-                    self.add_breaking(&format!("`{owner}`"), kind);
-                }
-            }
+            (Some(Sampled(written)), Some(Sampled(read))) => self.samples(&owner, written, read),
             _ => self.unnamed(member, written, read),
+        }
+    }
+
+    fn samples(&mut self, owner: &str, written: &Samples, read: &Samples) {
+        let member = format!("`{owner}`");
+        for sample in written.values.difference(&read.values) {
+            self.add_breaking(&member, GapKind::UnknownSample(cbor::show(sample)));
+        }
+
+        // All variations of a new sample are new, and a file without any says nothing about them.
+        if !written.values.is_subset(&read.values) || read.variations.is_none() {
+            return;
+        }
+
+        let mut known = read.values.clone();
+        known.extend(
+            variations::derive(read)
+                .into_iter()
+                .map(|derived| derived.value),
+        );
+
+        let changes: BTreeSet<_> = variations::derive(written)
+            .into_iter()
+            .filter(|derived| derived.usage == Usage::Written && !known.contains(&derived.value))
+            .map(|derived| derived.change)
+            .collect();
+        for change in changes {
+            self.add_breaking(&member, GapKind::UnknownVariation(change));
         }
     }
 
@@ -178,6 +229,8 @@ impl Search<'_> {
                     unread.remove(name);
                 }
                 self.compare(&member, &field.format, &target.format);
+            } else if field.is_optional && self.is_reader_partial {
+                self.add_unchecked(&member);
             } else {
                 let is_renamed = field.aliases.iter().any(|alias| read.contains_key(alias));
                 let is_option = matches!(field.format, Format::Option(_));

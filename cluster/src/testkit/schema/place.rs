@@ -13,8 +13,14 @@ use super::samples::{SALTS, integer_range, typical_scalar};
 
 pub(super) const UUID: &str = "67e55044-10b1-426f-9247-bb680e5fe0c8";
 
+/// A name that no field or variant has.
+pub(super) const UNKNOWN: &str = "?unknown";
+
+/// The number of characters after which the codec cuts the message of a decoder.
+const MAX_MESSAGE: usize = 500;
+
 /// A type that parses a string gets the first of these that it accepts.
-const TEXTS: [&str; 14] = [
+pub(super) const TEXTS: [&str; 14] = [
     "2.5",
     "2",
     UUID,
@@ -36,7 +42,12 @@ const TEXTS: [&str; 14] = [
 pub(super) struct Prober {
     peer: DetachedPeer,
     /// The user's samples, by the name of their type.
-    pub(super) samples: BTreeMap<&'static str, BTreeSet<Vec<u8>>>,
+    pub(super) samples: BTreeMap<&'static str, UserSamples>,
+}
+
+pub(super) struct UserSamples {
+    pub(super) stored: StoredType,
+    pub(super) values: BTreeSet<Vec<u8>>,
 }
 
 pub(super) struct Probed {
@@ -86,6 +97,30 @@ pub(super) fn is_unsupported(error: &str) -> bool {
     error.contains("no migration from version")
 }
 
+/// The variants that a decoder lists when it rejects the variant [`UNKNOWN`].
+pub(super) struct VariantList {
+    pub(super) names: Vec<String>,
+    /// Whether the error had room for all of them.
+    pub(super) is_complete: bool,
+}
+
+impl VariantList {
+    pub(super) fn of(error: &str) -> Option<Self> {
+        let message = &error[error.find(&format!("unknown variant `{UNKNOWN}`"))?..];
+        let is_complete = message.chars().count() < MAX_MESSAGE;
+
+        // Each name is between backticks, and the first is the unknown one.
+        let quoted = message.split('`').skip(3).step_by(2);
+        let mut names: Vec<_> = quoted.map(str::to_owned).collect();
+        if !is_complete {
+            names.pop();
+        }
+
+        names.sort();
+        Some(Self { names, is_complete })
+    }
+}
+
 /// A type that needs samples.
 pub(super) struct Undescribed {
     pub(super) type_name: &'static str,
@@ -100,7 +135,7 @@ pub(super) enum Leaf {
 
 #[derive(Clone)]
 pub(super) struct Place<'a> {
-    prober: &'a Prober,
+    pub(super) prober: &'a Prober,
     root: &'a StoredType,
     /// The input up to here. Its collections announce one more item than they get, so the decoder
     /// asks for more if it has accepted a value.
@@ -206,7 +241,7 @@ impl<'a> Place<'a> {
         }
     }
 
-    pub(super) fn user_samples(&self) -> Option<&'a BTreeSet<Vec<u8>>> {
+    pub(super) fn user_samples(&self) -> Option<&'a UserSamples> {
         if !self.is_declared {
             return None;
         }
@@ -217,7 +252,7 @@ impl<'a> Place<'a> {
         let values = match (self.embedded, self.user_samples(), self.expectation.wanted) {
             (Some(Embedded::Reply(_)), ..) => [vec![NULL]].into(),
             (Some(Embedded::Actor(_)), ..) => [self.prober.peer.actor_ref.clone()].into(),
-            (_, Some(samples), _) => samples.clone(),
+            (_, Some(samples), _) => samples.values.clone(),
             (.., Some(Wanted::Scalar(method))) => {
                 let name = method.trim_start_matches("deserialize_");
                 let format = scalar(if name == "str" { "string" } else { name });

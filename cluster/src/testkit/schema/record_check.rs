@@ -73,16 +73,52 @@ impl RecordCheck<'_> {
         let old = Side {
             types: self.old_types,
             format: &self.old.format,
-        };
-        let new = Side {
-            types: &self.release.description.types,
-            format: &self.new.format,
+            is_partial: false,
         };
 
         match direction {
-            Direction::Upgrade => gaps::find(old, new),
-            Direction::Rollback => gaps::find(new, old),
+            Direction::Upgrade => gaps::find(old, self.new_side()),
+            Direction::Rollback => gaps::find(self.new_side(), old),
         }
+    }
+
+    fn new_side(&self) -> Side<'_> {
+        Side {
+            types: &self.release.description.types,
+            format: &self.new.format,
+            is_partial: false,
+        }
+    }
+
+    /// Compares the new type with the one that the old migration reads as the next version.
+    fn migration_gaps(&self, unchecked: &mut BTreeSet<String>) -> Vec<Gap> {
+        let mut skip = |member: &str| {
+            unchecked.insert(format!(
+                "cannot check that the recorded migration of {}, {} reads {member} of version {}; \
+                 simulate the rollback",
+                self.component, self.name, self.new.version
+            ));
+        };
+
+        let Some(format) = &self.old.next_format else {
+            skip("the value");
+            return Vec::new();
+        };
+
+        let migration = Side {
+            types: self.old_types,
+            format,
+            is_partial: true,
+        };
+        let gaps = gaps::find(self.new_side(), migration);
+
+        for gap in &gaps {
+            if matches!(gap.kind, GapKind::Unchecked) {
+                skip(&gap.member);
+            }
+        }
+
+        gaps
     }
 
     fn is_retired(&self, value: &[u8]) -> bool {
@@ -211,14 +247,17 @@ impl RecordCheck<'_> {
         Some(self.finding(Direction::Upgrade, change, &self.advice().remedy))
     }
 
-    /// Checks that the old release can read what the new one writes.
-    pub(super) fn rollback(&self) -> Option<Finding> {
+    /// Checks that the old release can read what the new one writes. Adds what it cannot decide to
+    /// `unchecked`.
+    pub(super) fn rollback(&self, unchecked: &mut BTreeSet<String>) -> Option<Finding> {
         let old = self.old.version;
         let new = self.new.version;
-        match self.old.next_version {
-            _ if old == new => {}
-            NextVersion::ReadAsIs => {}
-            NextVersion::Migrated if new.checked_sub(old) == Some(1) => return None,
+        let mut gaps = match self.old.next_version {
+            _ if old == new => self.gaps(Direction::Rollback),
+            NextVersion::ReadAsIs => self.gaps(Direction::Rollback),
+            NextVersion::Migrated if new.checked_sub(old) == Some(1) => {
+                self.migration_gaps(unchecked)
+            }
             NextVersion::Migrated | NextVersion::Unsupported if self.is_rebuilt() => return None,
             _ => {
                 let change = format!("the recorded release cannot read version {new}");
@@ -228,14 +267,13 @@ impl RecordCheck<'_> {
                 );
                 return Some(self.finding(Direction::Rollback, change, &remedy));
             }
-        }
+        };
 
         // A new handler is harmless until it is called, and the call then fails visibly.
         let has_handlers = matches!(self.role, Role::Commands | Role::Message);
         let root = print_format(&self.new.format);
         let is_new_handler = |gap: &Gap| has_handlers && is_variant_of(gap, &root);
 
-        let mut gaps = self.gaps(Direction::Rollback);
         gaps.retain(|gap| !gap.is_tolerated && !is_new_handler(gap));
 
         let remedy = self.rollback_remedy(&gaps.first()?.kind);
@@ -246,6 +284,8 @@ impl RecordCheck<'_> {
                 format!("{member} was `{read}` and is now `{written}`")
             }
             GapKind::UnknownSample(sample) => format!("{member} has the new sample {sample}"),
+            GapKind::UnknownVariation(change) => format!("{member} can now have `{change}`"),
+            GapKind::Unchecked => format!("{member} cannot be checked"),
         });
 
         let change = changes.collect::<Vec<_>>().join(NEXT_LINE);
@@ -253,7 +293,11 @@ impl RecordCheck<'_> {
     }
 
     fn rollback_remedy(&self, kind: &GapKind) -> String {
+        let is_migrated =
+            self.old.version != self.new.version && self.old.next_version == NextVersion::Migrated;
+
         let simplest = match kind {
+            _ if is_migrated => "write this version as the recorded migration reads it, or ",
             _ if self.is_rebuilt() => return self.advice().remedy,
             GapKind::UnknownVariant { .. } if self.role == Role::Events => {
                 "mark the variant `#[serde(skip_serializing)]` in this release and persist it from \

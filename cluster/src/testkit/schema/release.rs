@@ -40,6 +40,8 @@ pub(super) struct Release {
     pub(super) retired: BTreeSet<String>,
     /// The types that need samples.
     pub(super) undescribed: Vec<String>,
+    /// What the test could not check. Each text continues "the schema test".
+    pub(super) unchecked: BTreeSet<String>,
 }
 
 #[derive(Default)]
@@ -90,6 +92,7 @@ impl Release {
         }
 
         release.description.types = take(&mut release.tracer.types);
+        release.unchecked = take(&mut release.tracer.unchecked);
         if release.undescribed.is_empty() {
             release.run_samples();
         }
@@ -324,9 +327,19 @@ impl Release {
             if let Some(replay) = code.replay
                 && let Some(events) = component.records.get("events")
             {
-                component
-                    .facts
-                    .extend(Histories::new(types, events).record(replay));
+                let histories = Histories::new(types, events);
+                component.facts.extend(histories.record(replay));
+
+                let reader = &code.readers["events"];
+                let is_accepted =
+                    |event: &[u8]| self.prober.read(reader, reader.version, event).is_ok();
+                for paths in histories.indistinct(&is_accepted) {
+                    self.unchecked.insert(format!(
+                        "cannot tell which of `{}` the `apply` of {name} uses; add a second sample \
+                         of their type",
+                        paths.join("` and `")
+                    ));
+                }
             }
         }
     }

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use serde_reflection::Format;
 
 use super::cbor::{self, NULL, item};
-use super::description::{Definition, Field, Record, Types, Variant};
+use super::description::{Definition, Field, Record, Samples, Types, Usage, Variant};
+use super::{parts, variations};
 
 /// In how many places of one record a type is varied. This bounds the samples of recursive types.
 const MAX_EXPANSIONS: usize = 8;
@@ -23,6 +24,10 @@ pub(super) struct Sample {
     pub(super) path: String,
     /// Whether that is a limit of a primitive, with which user code need not be able to compute.
     pub(super) is_extreme: bool,
+    /// Whether it is a variation of one of the user's samples.
+    pub(super) is_derived: bool,
+    /// Whether that place has fields or elements, which the typical value may lack.
+    pub(super) has_content: bool,
     /// The names of the enum and its variant, if that is the typical value of a variant.
     pub(super) variant: Option<(String, String)>,
     /// The names of the innermost struct around that place, and of its field.
@@ -32,6 +37,7 @@ pub(super) struct Sample {
 impl Sample {
     fn new(path: &str, value: Vec<u8>) -> Self {
         Self {
+            has_content: parts::of(&value).len() > 1,
             value,
             path: path.to_owned(),
             ..Self::default()
@@ -113,6 +119,23 @@ fn extremes(format: &Format) -> Vec<Sample> {
     values.into_iter().map(extreme).collect()
 }
 
+fn vary_samples(samples: &Samples) -> Vec<Sample> {
+    // The last one is left out, because it is the typical value.
+    let given = (1..samples.values.len())
+        .zip(&samples.values)
+        .map(|(number, value)| Sample::new(&format!("=sample {number}"), value.clone()));
+
+    let derived = (1..)
+        .zip(variations::derive(samples))
+        .map(|(number, derived)| Sample {
+            is_extreme: derived.usage == Usage::Extreme,
+            is_derived: true,
+            ..Sample::new(&format!("=variation {number}"), derived.value)
+        });
+
+    given.chain(derived).collect()
+}
+
 /// Fields of the same name get the same number, so that an event can refer to an earlier one.
 fn salt_of(field: &str) -> u32 {
     crc32c::crc32c(field.as_bytes()) % SALTS
@@ -183,7 +206,7 @@ impl<'a> Sampler<'a> {
                 .iter()
                 .find_map(|(name, variant)| self.typical_variant(name, variant)),
             Definition::Newtype(inner) => self.typical(inner, salt),
-            Definition::Sampled(values) => values.last().cloned(),
+            Definition::Sampled(samples) => samples.values.last().cloned(),
         }
     }
 
@@ -260,13 +283,7 @@ impl<'a> Sampler<'a> {
             Some(Definition::Struct { fields, .. }) => self.vary_fields(name, fields),
             Some(Definition::Enum { variants, .. }) => self.vary_variants(name, variants),
             Some(Definition::Newtype(inner)) => self.variations(inner, salt),
-            Some(Definition::Sampled(values)) => {
-                // The last one is left out, because it is the typical value.
-                (1..values.len())
-                    .zip(values)
-                    .map(|(number, value)| Sample::new(&format!("=sample {number}"), value.clone()))
-                    .collect()
-            }
+            Some(Definition::Sampled(samples)) => vary_samples(samples),
         }
     }
 

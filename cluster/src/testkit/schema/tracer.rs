@@ -10,18 +10,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use greenroom::codec::reflection::{Embedded, StoredType, Wanted};
-use minicbor::Decoder;
 use serde_reflection::Format;
 
 use super::cbor::{self, NULL, item};
 use super::description::{
     Definition, Field, NextVersion, Record, Types, Variant, short_name, without_case,
 };
-use super::place::{Leaf, Place, Prober, Undescribed, is_unsupported};
+use super::place::{Leaf, Place, Prober, UNKNOWN, Undescribed, is_unsupported};
 use super::samples::{self, Sample};
-
-/// A name that no field or variant has.
-const UNKNOWN: &str = "?unknown";
+use super::{next_version, variations};
 
 #[derive(Default)]
 pub(super) struct Tracer {
@@ -30,8 +27,8 @@ pub(super) struct Tracer {
     names: BTreeMap<String, String>,
     /// The references and replies that were found, with their paths.
     pub(super) embedded: Vec<(String, Embedded)>,
-    /// The variants that the user's samples do not cover.
-    pub(super) unsampled: BTreeSet<String>,
+    /// What the user's samples do not cover.
+    pub(super) unchecked: BTreeSet<String>,
 }
 
 impl Tracer {
@@ -92,24 +89,18 @@ impl Tracer {
 
     fn sampled(&mut self, place: &Place<'_>, values: BTreeSet<Vec<u8>>) -> Format {
         let mut label = short_name(place.type_name);
+        let mut samples = values.into();
         if let Some(embedded) = place.embedded {
             self.embedded.push((place.path.clone(), embedded));
-        } else if place.user_samples().is_some() {
-            for variant in variant_names(place, &values).unwrap_or_default() {
-                let is_sampled = values
-                    .iter()
-                    .any(|value| cbor::occurrences(value, &variant) > 0);
-                if !is_sampled {
-                    self.unsampled.insert(format!("`{label}::{variant}`"));
-                }
-            }
+        } else if let Some(given) = place.user_samples() {
+            samples = variations::explore(place.prober, given, &mut self.unchecked);
         }
 
         if let Some(Embedded::Reply(_)) = place.embedded {
             label = "Reply".to_owned();
         }
 
-        Format::TypeName(self.types.add(&label, Definition::Sampled(values)))
+        Format::TypeName(self.types.add(&label, Definition::Sampled(samples)))
     }
 
     fn collection(&mut self, place: &Place<'_>) -> Result<Format, Undescribed> {
@@ -199,29 +190,6 @@ impl Tracer {
     }
 }
 
-/// Returns the variants of an enum that has `samples`. With `#[serde(tag)]`, only an error lists
-/// them.
-fn variant_names(place: &Place<'_>, samples: &BTreeSet<Vec<u8>>) -> Option<Vec<String>> {
-    if let Some(Wanted::Enum(names)) = place.expectation.wanted {
-        return Some(names.iter().map(ToString::to_string).collect());
-    }
-
-    let mut sample = Decoder::new(samples.first()?);
-    sample.map().ok()?;
-
-    loop {
-        let field = place.field(sample.str().ok()?);
-        let error = field.rejection(&item(UNKNOWN)).unwrap_or_default();
-        if let Some((_, list)) = error.split_once(&format!("variant `{UNKNOWN}`")) {
-            // The error lists the known variants, each between backticks.
-            let names = list.split('`').skip(1).step_by(2);
-            return Some(names.map(str::to_owned).collect());
-        }
-
-        sample.skip().ok()?;
-    }
-}
-
 /// Lets `root` read the samples of its own `record`, and notes what that shows.
 pub(super) fn verify(
     prober: &Prober,
@@ -238,6 +206,7 @@ pub(super) fn verify(
             Err(_) => {
                 record.rejected.insert(sample.path);
             }
+            Ok(()) if sample.is_derived => {}
             Ok(()) if sample.path.is_empty() => {
                 record.next_version = next_version(prober, root, &sample)
             }
@@ -257,6 +226,10 @@ pub(super) fn verify(
                 }
             }
         }
+    }
+
+    if record.next_version == NextVersion::Migrated {
+        record.next_format = Some(next_version::describe(prober, root, types));
     }
 
     Ok(())

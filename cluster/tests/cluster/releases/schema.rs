@@ -1,7 +1,8 @@
 //! The schema test reports the usual changes to a deployed service, and passes with their remedies.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::fs;
+use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -34,6 +35,12 @@ pub(super) fn assert_reports(row: &str, result: Result<String, String>, expected
     let is_expected = report.is_empty() == expected.is_empty()
         && expected.iter().all(|part| report.contains(part));
     assert!(is_expected, "{row}: expected {expected:?} in:\n{report}");
+}
+
+/// Asserts that `warnings` has the `expected` text, or is empty if that is.
+pub(super) fn assert_warns(warnings: &str, expected: &str) {
+    let is_expected = warnings.is_empty() == expected.is_empty() && warnings.contains(expected);
+    assert!(is_expected, "expected {expected:?} in:\n{warnings}");
 }
 
 fn run(path: &Path, setup: Setup, mode: &str) -> Result<String, String> {
@@ -264,6 +271,168 @@ fn changed_events_are_checked_in_both_directions() {
     check(
         &[host::<Cart>, host::<Migrated>],
         &[("migration removed", host::<Unmigrated>, &["version 1"])],
+    );
+}
+
+#[derive(Serialize, Deserialize)]
+struct Sold<T> {
+    seller: T,
+    buyer: T,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "type")]
+enum Sale {
+    Sold { seller: String, buyer: String },
+}
+
+#[derive(Serialize, Deserialize)]
+enum Only {
+    One,
+}
+
+/// Returns the setup of a release whose `apply` keeps the field `$field` of its `$event`.
+macro_rules! title {
+    ($event:ty, $variant:path, $field:ident) => {{
+        #[derive(Default)]
+        struct Title;
+
+        #[entity(name = "titles", state = Vec<u8>, event = $event)]
+        impl Title {
+            fn apply(owner: &mut Vec<u8>, event: &$event) {
+                let $variant { $field, .. } = event;
+                *owner = codec::encode(1, $field).unwrap();
+            }
+
+            #[message]
+            fn touch(&self) {}
+        }
+
+        host::<Title> as Setup
+    }};
+}
+
+/// Returns a release that uses the seller, and one that uses the buyer.
+macro_rules! titles {
+    ($event:ty, $variant:path) => {
+        [
+            title!($event, $variant, seller),
+            title!($event, $variant, buyer),
+        ]
+    };
+}
+
+/// Records the `old` release, and runs the `new` one, after `edit` has changed the file.
+fn upgrade([old, new]: [Setup; 2], edit: fn(&str) -> String) -> Result<String, String> {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("schema.toml");
+    let sale = Sale::Sold {
+        seller: "ann".to_owned(),
+        buyer: "ann".to_owned(),
+    };
+    let schema = |setup| Schema::new(&path, setup).sample(&sale);
+
+    schema(old).run("write").expect("recorded");
+    let text = fs::read_to_string(&path).expect("the file exists");
+    fs::write(&path, edit(&text)).expect("the file is writable");
+
+    schema(new).run("write")
+}
+
+#[test]
+fn apply_is_checked_for_which_of_two_values_it_uses() {
+    let rows = [
+        ("text", titles!(Sold<String>, Sold)),
+        ("parsed text", titles!(Sold<IpAddr>, Sold)),
+        ("struct of numbers", titles!(Sold<State>, Sold)),
+        ("float", titles!(Sold<f32>, Sold)),
+        ("sample", titles!(Sale, Sale::Sold)),
+    ];
+
+    for (row, releases) in rows {
+        assert_reports(row, upgrade(releases, str::to_owned), &["`apply` computes"]);
+        assert_warns(&upgrade([releases[0]; 2], str::to_owned).unwrap(), "");
+    }
+
+    let warnings = upgrade(titles!(Sold<Only>, Sold), str::to_owned).unwrap();
+    assert_warns(&warnings, "which of `.buyer` and `.seller`");
+
+    // A file from before these checks lacks their facts.
+    let without_facts = |text: &str| {
+        let lines = text.lines().filter(|line| !line.contains("other values"));
+        lines.collect::<Vec<_>>().join("\n")
+    };
+    assert_warns(&upgrade([host::<Cart>; 2], without_facts).unwrap(), "");
+}
+
+/// Defines a release that reads version 2 of its events as `$planned`, and one that writes
+/// `$shipped`. Returns their setups.
+macro_rules! raised {
+    ($planned:ty, $shipped:ty) => {
+        [raised!(1, u8, $planned), raised!(2, $shipped, u8)]
+    };
+    ($version:literal, $event:ty, $other:ty) => {{
+        #[derive(Default)]
+        struct Bike;
+
+        #[entity(name = "bikes", state = u8, event = $event)]
+        impl Bike {
+            const EVENT_VERSION: u32 = $version;
+
+            fn migrate_event(event: Stored<'_>) -> Result<$event, CodecError> {
+                if event.version() != 3 - $version {
+                    return event.unsupported();
+                }
+
+                event.decode::<$other>().map(|_| Default::default())
+            }
+
+            fn apply(_: &mut u8, _: &$event) {}
+
+            #[message]
+            fn touch(&self) {}
+        }
+
+        host::<Bike> as Setup
+    }};
+}
+
+#[test]
+fn raised_version_is_compared_with_what_the_recorded_migration_reads() {
+    type Nested<T> = Option<(BTreeMap<String, Sold<T>>, Vec<u8>, IpAddr, f32, Duration)>;
+
+    let rows: [([Setup; 2], &[&str]); 4] = [
+        (raised!(State, WithField), &["adds` is new", "rollback"]),
+        (raised!(WithField, State), &["adds` is not always written"]),
+        (
+            raised!(Nested<Event>, Nested<Extended>),
+            &["Cleared` is new"],
+        ),
+        (raised!(Vec<bool>, Vec<String>), &["was `bool`"]),
+    ];
+    for (releases, expected) in rows {
+        assert_reports(expected[0], upgrade(releases, str::to_owned), expected);
+    }
+
+    let unchanged = raised!(Nested<Extended>, Nested<Extended>);
+    assert_warns(&upgrade(unchanged, str::to_owned).unwrap(), "");
+
+    let without_type = |text: &str| text.replace(" | from ", " | ");
+    assert_warns(
+        &upgrade(unchanged, without_type).unwrap(),
+        "the value of version 2",
+    );
+
+    let optional = raised!(WithDefault, WithDefault);
+    assert_warns(
+        &upgrade(optional, str::to_owned).unwrap(),
+        "`WithDefault.adds` of version 2",
+    );
+
+    let opaque = raised!(Vec<Sale>, Vec<Sale>);
+    assert_warns(
+        &upgrade(opaque, str::to_owned).unwrap(),
+        "the value of version 2",
     );
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::fs;
 use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::path::Path;
@@ -15,7 +16,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::schema::assert_reports;
+use super::schema::{assert_reports, assert_warns};
 
 type Release = fn(Schema) -> Schema;
 
@@ -74,6 +75,15 @@ serde_types! {
     #[serde(tag = "t", content = "c")] enum Adjacent { A(u32) }
     struct Flattened { #[serde(flatten)] one: One }
     #[serde(try_from = "String")] struct Sku(String);
+    enum Three { A, B, C }
+    enum Other { A, Z }
+    enum WithContent { A, B(u32) }
+    #[derive(PartialEq, Eq, PartialOrd, Ord)] enum Key { A, B }
+    struct Field<T> { a: T }
+    #[serde(tag = "type")] enum InTag<T> { A(T) }
+    #[serde(tag = "t", content = "c")] enum InContent<T> { A(T) }
+    #[serde(untagged)] enum InUntagged<T> { A(T) }
+    struct InFlatten<T> { #[serde(flatten)] inner: T }
     struct Next<const CAN_DOWNGRADE: bool>(u32);
 }
 
@@ -173,9 +183,110 @@ fn opaque_types_are_reported_until_they_have_samples() {
 
         sample(release(schema())).run("write").unwrap();
         let warnings = sample(release(schema())).run("exact").unwrap();
-        assert_eq!(warnings.contains("`Tagged::A`"), name == "::Tagged`");
+        assert_eq!(
+            warnings.contains("`A` at `Tagged.type`"),
+            name == "::Tagged`"
+        );
         assert_reports(name, of::<bool>(schema()).run(""), UPGRADE);
     }
+}
+
+fn sampled<T: Serialize + DeserializeOwned + Send + 'static>(schema: Schema, sample: &T) -> Schema {
+    of::<Vec<T>>(schema).sample(sample)
+}
+
+/// Checks each row in each of the `$forms`. Its releases are given by the sample of their type.
+macro_rules! check_buffered {
+    ([$($form:expr),*], $rows:tt) => { $(check_buffered!($form, $rows);)* };
+    ($form:expr, [$(($old:expr, $new:expr, $expected:expr),)*]) => {
+        check(&[$((
+            |schema| sampled(schema, &$form($old)),
+            |schema| sampled(schema, &$form($new)),
+            $expected,
+        )),*])
+    };
+}
+
+fn field<T>(a: T) -> Field<T> {
+    Field { a }
+}
+
+fn flattened<T>(inner: T) -> InFlatten<T> {
+    InFlatten { inner }
+}
+
+#[test]
+fn fields_are_checked_beyond_their_samples() {
+    check_buffered!(
+        [InTag::A, InContent::A, InUntagged::A, flattened],
+        [
+            (field(Some(1_u32)), field(1_u32), UPGRADE),
+            (field(1_u32), field(Some(1_u32)), ROLLBACK),
+            (field(1_u64), field(1_u32), UPGRADE),
+            (field(1_u32), field(1_u64), PASSES),
+            (Defaulted { a: 1, b: 1 }, Required { a: 1, b: 1 }, UPGRADE),
+            (Required { a: 1, b: 1 }, Defaulted { a: 1, b: 1 }, PASSES),
+            (Listed { a: vec![1] }, Sparse { a: vec![1] }, ROLLBACK),
+        ]
+    );
+}
+
+#[test]
+fn variants_are_checked_beyond_their_samples() {
+    check_buffered!(
+        [InTag::A, InContent::A, flattened],
+        [
+            (field(Two::A), field(Other::A), &["unknown variant `B`"]),
+            (field(Two::A), field(Three::A), ROLLBACK),
+            (field(Two::A), field(ReadsAlias::A), PASSES),
+        ]
+    );
+}
+
+#[test]
+fn variants_that_cannot_be_checked_are_named() {
+    let rows: [(Release, &str); 5] = [
+        (|schema| sampled(schema, &flattened(field(Two::A))), ""),
+        (
+            |schema| sampled(schema, &flattened(field(WithContent::A))),
+            "no sample of the variant `B` at `InFlatten<Field<WithContent>>.a`",
+        ),
+        (
+            |schema| sampled(schema, &flattened(field(BTreeMap::from([(Key::A, 1_u32)])))),
+            "no sample of the variant `B`",
+        ),
+        (
+            |schema| sampled(schema, &flattened(field(OpenWithB::A))),
+            "cannot list all variants at `InFlatten<Field<OpenWithB>>.a`",
+        ),
+        (
+            |schema| sampled(schema, &InUntagged::A(field(Two::A))),
+            "the untagged `InUntagged`",
+        ),
+    ];
+
+    for (release, expected) in rows {
+        let directory = tempfile::tempdir().unwrap();
+        let schema = release(empty(&directory.path().join("schema.toml")));
+        assert_warns(&schema.run("write").unwrap(), expected);
+    }
+}
+
+#[test]
+fn file_without_variations_is_only_out_of_date() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("schema.toml");
+    let schema = || sampled(empty(&path), &InTag::A(field(Some(Two::A))));
+    schema().run("write").unwrap();
+    schema().run("exact").unwrap();
+
+    let text = fs::read_to_string(&path).unwrap();
+    let lines: Vec<_> = text
+        .lines()
+        .filter(|line| !line.starts_with("'01 "))
+        .collect();
+    fs::write(&path, lines.join("\n").replace("varied-samples", "samples")).unwrap();
+    assert_warns(&schema().run("").unwrap(), "out of date");
 }
 
 impl<const CAN_DOWNGRADE: bool> RemoteMessage for Next<CAN_DOWNGRADE> {
