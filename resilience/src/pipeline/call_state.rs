@@ -517,12 +517,13 @@ impl CallState {
         }
     }
 
-    /// Returns the outcome of the whole call: `last`, the outcome of its last attempt, except that
-    /// `Refused` becomes `Unknown` if any attempt had an unknown outcome.
+    /// Returns the outcome of a whole call that has failed: `last`, the outcome of its last
+    /// attempt, unless any attempt had an unknown outcome. An error says nothing about that one.
     pub(super) fn combined_outcome(&self, last: Outcome) -> Outcome {
-        match last {
-            Outcome::Refused if self.any_outcome_unknown => Outcome::Unknown,
-            last => last,
+        if self.any_outcome_unknown {
+            Outcome::Unknown
+        } else {
+            last
         }
     }
 }

@@ -165,7 +165,7 @@ async fn retry_after_delays_retry_and_extends_breaker_open_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn final_done_outcome_overrides_earlier_unknown() {
+async fn final_error_does_not_hide_an_earlier_unknown_outcome() {
     let pipeline = build(builder().retry(retry()).idempotent());
     let call = pipeline
         .call_builder()
@@ -178,6 +178,6 @@ async fn final_done_outcome_overrides_earlier_unknown() {
         let first = attempt.number() == 1;
         async move { ServiceResult::Err(if first { "lost" } else { "not found" }) }
     });
-    let expected = CallError::Inner("not found", Outcome::Done, None);
+    let expected = CallError::Inner("not found", Outcome::Unknown, None);
     assert_eq!(result.await, Err(expected));
 }
