@@ -47,6 +47,6 @@ pub use greenroom_protocols::durable::{
     Call, Change, CommandError, CommandTarget, DurableConfig, DurableEntities, DurableEntity,
     EntityContext, EntityRef, FeedItem, InvalidSchedule, NewTask, NoEvents, Outbox, Outgoing,
     Projection, ProjectionAction, ProjectionRef, ProjectionStatus, Question, RecordedEvent,
-    SagaName, Schedule, Started, StepError, Subscription, Task, TaskError, TaskState, Then, Tick,
-    Update, entity,
+    SagaName, Schedule, Started, StepError, Subscription, Task, TaskError, TaskOutcome, TaskState,
+    Then, Tick, Update, entity,
 };

@@ -31,5 +31,6 @@ pub use greenroom_actor::testkit::{Link, MemoryNetwork, TestCluster, run_cluster
 #[cfg(feature = "cluster")]
 #[doc(inline)]
 pub use greenroom_cluster::testkit::{
-    ClusterFault, ExternalService, Schema, ServiceError, SimulatedCluster, Simulation,
+    ClusterFault, ExternalService, Schema, ServiceError, SimulatedBackup, SimulatedCluster,
+    Simulation,
 };

@@ -15,7 +15,7 @@ pub(crate) enum Entity {
     Show(Address),
     /// Compute the state again from all events, and replace the snapshot
     Rebuild(Address),
-    /// Delete an entity that cannot be loaded, with its events, timers and tasks; cannot be undone
+    /// Delete an entity that cannot be loaded, with its events and timers; cannot be undone
     Delete {
         #[command(flatten)]
         address: Address,

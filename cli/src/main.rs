@@ -69,8 +69,9 @@ enum Command {
     /// List, retry or discard the parked messages of durable entities
     #[command(subcommand)]
     Parked(parked::Parked),
-    /// List the tasks of durable entities whose last attempt has failed
-    Tasks,
+    /// List, retry or cancel the tasks of durable entities, or pause and resume all work
+    #[command(subcommand)]
+    Tasks(tasks::Tasks),
     /// List, pause, resume, rebuild or remove the projections of durable entities
     #[command(subcommand)]
     Projections(projections::Projections),
@@ -119,7 +120,7 @@ async fn main() -> ExitCode {
         Command::Voter(command) => command.run(connection, &output).await,
         Command::Entity(command) => command.run(connection, &output).await,
         Command::History(command) => command.run(connection, &output).await,
-        Command::Tasks => tasks::run(connection, &output).await,
+        Command::Tasks(command) => command.run(connection, &output).await,
         Command::Parked(command) => command.run(connection, &output).await,
         Command::Projections(command) => command.run(connection, &output).await,
         Command::Sagas(command) => command.run(connection, &output).await,

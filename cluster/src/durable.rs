@@ -1,5 +1,6 @@
 //! The methods of [`Cluster`] that start durable entities and their projections.
 
+use greenroom::Failure;
 use greenroom_protocols::durable::{
     DurableConfig, DurableEntities, DurableEntity, Projection, ProjectionRef,
 };
@@ -78,6 +79,39 @@ impl Cluster {
         &self,
     ) -> Result<DurableEntities<E>, ClusterError> {
         Ok(self.entity_runtime().await?.entities())
+    }
+
+    /// Pauses the timers, tasks and sagas of all nodes, like `greenroom tasks pause`. That lasts
+    /// across restarts. Attempts that have begun finish, and calls and messages are handled.
+    ///
+    /// It returns once this node has paused. The others follow within a tenth of a shard lease.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the cluster has no leader, or the node has stopped. The work may be paused all the
+    /// same.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it can be called again.
+    pub async fn pause_tasks(&self) -> Result<(), Failure> {
+        Ok(self.services().await?.sharding.pause().await?)
+    }
+
+    /// Resumes the timers, tasks and sagas after [`pause_tasks`](Self::pause_tasks) or a restore,
+    /// like `greenroom tasks resume`.
+    ///
+    /// See `docs/protocols/tasks.md#after-a-restore`.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`pause_tasks`](Self::pause_tasks).
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it can be called again.
+    pub async fn resume_tasks(&self) -> Result<(), Failure> {
+        Ok(self.services().await?.sharding.resume().await?)
     }
 
     /// Runs a projection for the shards that this node owns. Call it on each node that hosts the

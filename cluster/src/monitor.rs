@@ -187,6 +187,13 @@ impl Monitor {
         }
     }
 
+    /// Forgets the entries and the writes, which a restore may lose.
+    pub(crate) fn on_restore(&self) {
+        let mut state = self.state.lock();
+        state.entries.clear();
+        state.writes.clear();
+    }
+
     /// Drops the leases, which would keep the nodes and this monitor alive in a cycle.
     pub(crate) fn close(&self) {
         // They are taken out first, so that the lock is not held while they are dropped.

@@ -31,7 +31,7 @@ fn order(node: &'static str) -> Result<SagaDefinition<u64>, StepGraphError> {
             println!("  {node}: {action} {}: {result}", step.id());
 
             if is_refused {
-                return Err(StepError::refused("insufficient funds"));
+                return Err(StepError::confirmed_refusal("insufficient funds"));
             }
             Ok(())
         }

@@ -82,5 +82,8 @@ mod protocols_sharding {}
 #[doc = include_str!("../../docs/protocols/simulator.md")]
 mod protocols_simulator {}
 
+#[doc = include_str!("../../docs/protocols/tasks.md")]
+mod protocols_tasks {}
+
 #[doc = include_str!("../../docs/protocols/two_phase.md")]
 mod protocols_two_phase {}

@@ -12,6 +12,9 @@ use crate::task;
 
 const EXAMPLE: &str = "as in `.then().charged()`";
 
+/// The methods whose result takes the method of a task or of a recipient's handler.
+const STARTS: [&str; 4] = ["run", "run_named", "replace_task", "ask"];
+
 /// Replaces each invalid chain in `block` by its error. Call it before the attributes are removed.
 pub(crate) fn check(block: &mut ItemImpl, has_events: bool) {
     let methods: Vec<_> = block
@@ -129,7 +132,7 @@ impl Checker<'_> {
 
                 Some(format!(
                     "`{name}` cannot take an outcome: it must be a `#[message]` with an argument \
-                     whose type is spelled `Result<T, TaskError>`"
+                     whose type is spelled `TaskOutcome<T>`"
                 ))
             }
             _ => None,
@@ -140,7 +143,7 @@ impl Checker<'_> {
 /// Returns the rest of `calls`, if they begin by starting something that has an outcome.
 fn after_start<'c, 'e>(calls: &'c [&'e ExprMethodCall]) -> Option<&'c [&'e ExprMethodCall]> {
     match calls {
-        [first, _, rest @ ..] if first.method == "run" || first.method == "ask" => Some(rest),
+        [first, _, rest @ ..] if STARTS.iter().any(|name| first.method == name) => Some(rest),
         [first, rest @ ..] if first.method == "start_saga" => Some(rest),
         _ => None,
     }

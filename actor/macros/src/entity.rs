@@ -134,15 +134,15 @@ fn check(actor: &mut Actor, errors: &mut Errors) {
             .inputs
             .iter()
             .any(|input| matches!(input, Input::Reply(_)));
-        let takes_step_error = message
-            .arguments()
-            .any(|argument| types::ok_type(&argument.ty, "StepError").is_some());
+        let takes_result = message.arguments().any(|argument| {
+            let has_error = |name| types::ok_type(&argument.ty, name).is_some();
+            has_error("StepError") || has_error("TaskError")
+        });
 
         let text = if takes_reply {
             "the handler of an entity takes no `Reply`: return the reply instead"
-        } else if takes_step_error {
-            "an outcome has the type `Result<T, TaskError>`: replace `StepError`, which is the \
-             error of one attempt"
+        } else if takes_result {
+            "an outcome is no `Result`, because it can be unknown: use `TaskOutcome<T>`"
         } else if message.is_local {
             "a command of an entity cannot be local, because the entity may be on another node: \
              remove `local`"

@@ -105,7 +105,7 @@ pub fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
 /// A `#[task]` method is an `async fn` that takes `&self`, owned arguments and optionally a final
 /// `Task`, and returns `Result<T, StepError>`. It runs outside the mailbox and is retried.
 /// `CartTasks` has a method that starts each task, and `CartOutcomes` has one for each handler with
-/// an argument of the type `Result<T, TaskError>`: `ctx.run("payment").charge(5).then().charged()`.
+/// an argument of the type `TaskOutcome<T>`: `ctx.run().charge(5).then().charged()`.
 /// The guide lists the arguments of `#[task]`.
 ///
 /// # Renames

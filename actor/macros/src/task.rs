@@ -57,7 +57,7 @@ pub(crate) fn take_attributes(
         match method.attrs.iter().find(|attr| parse::is_message(attr)) {
             Some(message) => {
                 let text = "a task is not a handler: remove `#[message]`, and start the task from \
-                            a handler with `ctx.run(name)`";
+                            a handler with `ctx.run()`";
                 errors.push_spanned(message, text);
             }
             None => method.attrs.push(parse_quote!(#[message])),
@@ -210,14 +210,13 @@ fn is_task(input: &Input) -> bool {
 /// Returns whether `method`, which still has its attributes, can follow `then`.
 pub(crate) fn is_outcome_handler(method: &ImplItemFn) -> bool {
     method.attrs.iter().any(parse::is_message)
-        && parse::typed_inputs(&method.sig)
-            .any(|input| types::ok_type(&input.ty, "TaskError").is_some())
+        && parse::typed_inputs(&method.sig).any(|input| types::outcome_type(&input.ty).is_some())
 }
 
-/// Returns the name of the argument of type `Result<T, TaskError>`, and `T`.
+/// Returns the name of the argument of type `TaskOutcome<T>`, and `T`.
 fn outcome_of(message: &Message) -> Option<(&Ident, &Type)> {
     message.arguments().find_map(|argument| {
-        let value = types::ok_type(&argument.ty, "TaskError")?;
+        let value = types::outcome_type(&argument.ty)?;
         Some((&argument.name, value))
     })
 }
@@ -357,7 +356,7 @@ fn outcome_handler(
         #(#docs)* #(#cfgs)*
         fn #method(self #(, #names: #types)*) where __R: ::greenroom::durable::Yields<#value> {
             let error = ::greenroom::durable::TaskError::Cancelled { may_have_run: true };
-            let placeholder = ::core::result::Result::Err(error);
+            let placeholder = ::greenroom::durable::TaskOutcome::Unknown(error);
             let command = #command::#variant { #outcome: placeholder, #(#names),* };
             ::greenroom::durable::Then::set_handler::<#value>(self.into(), &command);
         }
@@ -427,7 +426,7 @@ pub(crate) fn generate(
         // The compiler shows a custom message only for the bound of a blanket implementation.
         const _: () = {
             #[diagnostic::on_unimplemented(
-                message = "only a handler of its entity can start a task, with `ctx.run(name)`"
+                message = "only a handler of its entity can start a task, with `ctx.run()`"
             )]
             trait __NewTask<'a>: ::core::convert::Into<#target> {}
             impl<'a> __NewTask<'a> for #target {}

@@ -389,6 +389,13 @@ impl System {
         self.environment().stop_grace
     }
 
+    /// Returns the time limit of a [shutdown](Self::shutdown); see
+    /// [`SystemBuilder::shutdown_timeout`].
+    #[must_use]
+    pub fn shutdown_timeout(&self) -> Duration {
+        self.environment().limits.shutdown_timeout
+    }
+
     /// Subscribes to dead letters, which are messages that were not handled.
     ///
     /// The subscription buffers up to `capacity` dead letters, with a minimum of 1. Those that

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use greenroom::durable::{Schedule, TaskError};
+use greenroom::durable::{Schedule, StepError, TaskOutcome};
 use greenroom::prelude::*;
 use greenroom::saga::{SagaName, SagaOutcome};
 use serde::{Deserialize, Serialize};
@@ -20,6 +20,7 @@ pub struct Summary {
     pub items: Items,
     pub checked_out: bool,
     pub abandoned: bool,
+    pub reminded: bool,
     pub order: Option<SagaOutcome>,
 }
 
@@ -28,6 +29,7 @@ pub enum Event {
     Added { item: String, quantity: u32 },
     CheckedOut,
     Abandoned,
+    Reminded,
     OrderFinished(SagaOutcome),
 }
 
@@ -52,6 +54,7 @@ impl Cart {
             }
             Event::CheckedOut => cart.checked_out = true,
             Event::Abandoned => cart.abandoned = true,
+            Event::Reminded => cart.reminded = true,
             Event::OrderFinished(outcome) => cart.order = Some(*outcome),
         }
     }
@@ -89,10 +92,14 @@ impl Cart {
 
     /// Keeps the outcome, because a finished saga is forgotten after 24 hours.
     #[message]
-    fn order_finished(&self, result: Result<(), TaskError>, ctx: &mut EntityContext<Self>) {
+    fn order_finished(&self, result: TaskOutcome<()>, ctx: &mut EntityContext<Self>) {
         let outcome = match result {
-            Ok(()) => SagaOutcome::Completed,
-            Err(_) => SagaOutcome::Compensated,
+            TaskOutcome::Done(()) => SagaOutcome::Completed,
+            TaskOutcome::Refused(_) => SagaOutcome::Compensated,
+            TaskOutcome::Unknown(error) => {
+                tracing::error!(cart = ctx.key(), %error, "the order may have been shipped");
+                return;
+            }
         };
         ctx.persist(Event::OrderFinished(outcome));
     }
@@ -105,6 +112,26 @@ impl Cart {
     #[message]
     fn abandon(&self, ctx: &mut EntityContext<Self>) {
         ctx.persist(Event::Abandoned);
+        if !ctx.state().reminded {
+            ctx.run().remind(ctx.key().clone()).then().reminded();
+        }
+    }
+
+    /// A mail server cannot recognize a repeat, so this makes at most one attempt.
+    #[task(max_attempts = 1)]
+    async fn remind(&self, cart: String) -> Result<(), StepError> {
+        // Call your mail service here, with a client that is a field of `Cart`.
+        tracing::info!(cart, "stand-in mail: you have left items in your cart");
+        Ok(())
+    }
+
+    #[message]
+    fn reminded(&self, outcome: TaskOutcome<()>, ctx: &mut EntityContext<Self>) {
+        match outcome {
+            // A mail that may have been sent is not sent again.
+            TaskOutcome::Done(()) | TaskOutcome::Unknown(_) => _ = ctx.persist(Event::Reminded),
+            TaskOutcome::Refused(_) => {}
+        }
     }
 }
 

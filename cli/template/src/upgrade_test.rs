@@ -102,6 +102,7 @@ async fn shop_during(sim: &Sim, name: &str, deployment: impl Future<Output = ()>
         (format!("GET /carts/{late}"), "Completed"),
         (format!("GET /carts/{open}"), ":105}"),
         (format!("GET /carts/{open}"), r#""abandoned":true"#),
+        (format!("GET /carts/{open}"), r#""reminded":true"#),
         (format!("GET /items/{name}"), "107"),
     ] {
         http(sim, &request, expected).await;

@@ -58,38 +58,30 @@ impl Warehouse for HttpWarehouse {
 
         // A release has the key of the reservation that it undoes.
         let key = step.idempotency_key().to_string();
-        let post = || async {
+        let post = || {
             self.client
                 .post(format!("{}/{action}", self.url))
                 .header("idempotency-key", &key)
                 .json(&body)
                 .send()
-                .await?
-                .error_for_status()
         };
 
-        let response = self
-            .pipeline
-            .call_builder()
-            .classify(classify)
-            .call(post)
-            .await?;
-
-        // `error_for_status` accepts a redirect.
-        let status = response.status();
-        if !status.is_success() {
-            return Err(StepError::unknown(status));
+        let call = self.pipeline.call_builder().classify(classify).call(post);
+        match call.await?.status() {
+            status if status.is_success() => Ok(()),
+            // The warehouse has looked up the key, and refuses it, as when an item is out of stock.
+            status @ StatusCode::UNPROCESSABLE_ENTITY => Err(StepError::confirmed_refusal(status)),
+            status => Err(StepError::unknown(status)),
         }
-        Ok(())
     }
 }
 
-/// 422 is the final answer of a healthy warehouse, such as "out of stock", so the step is refused.
-/// Any other error, even a 401, leaves open whether an earlier attempt has taken effect.
+/// 422 is the answer of a healthy warehouse, so it does not count toward opening the breaker.
 fn classify(result: &reqwest::Result<Response>) -> Classification {
-    match result.as_ref().map_err(reqwest::Error::status) {
-        Ok(_) | Err(Some(StatusCode::UNPROCESSABLE_ENTITY)) => Classification::Success,
-        Err(_) => Classification::Unknown,
+    match result.as_ref().map(Response::status) {
+        Ok(status) if status.is_success() => Classification::Success,
+        Ok(StatusCode::UNPROCESSABLE_ENTITY) => Classification::Success,
+        _ => Classification::Unknown,
     }
 }
 

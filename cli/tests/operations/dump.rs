@@ -61,6 +61,7 @@ async fn run_sagas(dir: &Path, url: &str, id: u8, saga: &str) -> [IdempotencyKey
         .postgres(url)
         .cluster_id(id);
     let cluster = builder.start(&system).await.expect("start the node");
+    cluster.resume_tasks().await.expect("the node leads");
 
     let (sender, mut keys) = mpsc::channel(16);
     let definition = |name: &str| {

@@ -30,7 +30,7 @@ impl Account {
         let hour = Duration::from_hours(1);
         ctx.set_timer("interest", Schedule::after(hour).every(hour))
             .deposit(2, 1);
-        ctx.run("statement").print();
+        ctx.replace_task("statement").print();
 
         *ctx.state()
     }
@@ -86,6 +86,15 @@ async fn entities_are_repaired_through_a_node_that_does_not_know_the_type() {
         &["an empty deposit", "\"value\": 400", "\"revision\": 100"],
     );
     assert_contains(&bob, &parts);
+
+    // A deletion leaves the tasks, which would still be shown.
+    for task in cli.json("tasks list --all").await["items"]
+        .as_array()
+        .unwrap()
+    {
+        let id = task["id"].as_str().unwrap();
+        cli.ok(&format!("tasks cancel {id}")).await;
+    }
 
     for (key, option, next_event) in [("bob", "", 103), ("a/n&n", " --force", 102)] {
         cli.ok(&format!("entity delete accounts {key}{option}"))

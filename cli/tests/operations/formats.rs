@@ -1,4 +1,4 @@
-//! The data of each released format must stay readable, and that of a newer one must be refused.
+//! The data of the current format must stay readable, and that of another one must be refused.
 //!
 //! Never change an archive in `formats/`. `GREENROOM_GOLDEN=write` creates those that are missing.
 
@@ -145,7 +145,7 @@ async fn read(rig: &mut Rig, source: &str) {
 
 #[tokio::test]
 async fn data_directory_backup_and_export_are_read_unless_they_are_newer_smoke() {
-    let mut rig = restore("embedded-1", &Servers::default()).await;
+    let mut rig = restore("embedded-2", &Servers::default()).await;
     read(&mut rig, "data directory").await;
 
     rig.settings.insert("cluster.id", "1".to_owned());
@@ -169,18 +169,30 @@ async fn data_directory_backup_and_export_are_read_unless_they_are_newer_smoke()
 }
 
 #[tokio::test]
+async fn older_data_directory_and_export_are_refused_smoke() {
+    let mut rig = restore("embedded-1", &Servers::default()).await;
+    rig.spawn("n1");
+    assert_contains(&rig.failure("n1").await, &[REFUSAL]);
+
+    lose_disk(&rig, "n1");
+    let cli = offline(&rig).env("GREENROOM__CLUSTER__ID", "1");
+    let import = format!("import {}", path(&rig, "export"));
+    cli.fails(&import, &["that wrote it"]).await;
+}
+
+#[tokio::test]
 #[ignore = "requires PostgreSQL"]
 async fn database_is_read_unless_it_is_newer_smoke() {
     let servers = Servers {
         postgres: Some(postgres::Server::start().unwrap()),
         etcd: None,
     };
-    let mut rig = restore("postgres-1", &servers).await;
+    let mut rig = restore("postgres-2", &servers).await;
     read(&mut rig, "database").await;
 
     let server = servers.postgres.as_ref().unwrap();
     server.psql(
-        "ALTER FUNCTION greenroom_greenroom.greenroom_read_v1 RENAME TO greenroom_read_v99;
+        "ALTER FUNCTION greenroom_greenroom.greenroom_read_v2 RENAME TO greenroom_read_v99;
         CREATE TABLE before AS TABLE greenroom_greenroom.greenroom_records",
     );
     rig.spawn("n1");
@@ -206,7 +218,7 @@ async fn etcd_keys_are_read_unless_they_are_newer_smoke() {
         postgres: Some(postgres::Server::start().unwrap()),
         etcd: Some(etcd::Server::start()),
     };
-    let mut rig = restore("etcd-1", &servers).await;
+    let mut rig = restore("etcd-2", &servers).await;
     read(&mut rig, "etcd").await;
 
     let server = servers.etcd.as_ref().unwrap();

@@ -107,6 +107,12 @@ impl Node {
         Cli::at(&format!("http://{}", self.admin)).env("GREENROOM_TOKEN_FILE", &token)
     }
 
+    /// Ends the pause that follows a restore or an import.
+    pub(crate) async fn resume(&self, project: &Path) {
+        self.expect("GET /orders/none", 404, "").await;
+        self.cli(project).ok("tasks resume").await;
+    }
+
     fn get(&self, path: &str) -> reqwest::RequestBuilder {
         let client = reqwest::Client::builder().no_proxy().timeout(TIMEOUT);
         let client = client.build().expect("a client");
@@ -283,6 +289,7 @@ async fn backup_of_a_running_service_restores_its_unfinished_work() {
         .await;
 
     let node = Node::start(&project, "", &[("CLUSTER__ID", "1")]);
+    node.resume(&project).await;
     finish_work(&project, &node).await;
     node.expect("GET /orders/lost", 404, "").await;
 }

@@ -47,6 +47,16 @@ fn configure(directory: &Path, id: usize, shards: u32, store: &str) -> String {
     format!("--config {}", path.display())
 }
 
+async fn start(project: &Path, config: &str) -> Node {
+    let admin = [
+        ("ADMIN__TOKEN_FILE", "admin.token"),
+        ("ADMIN__ALLOW_WRITES", "true"),
+    ];
+    let node = Node::start(project, config, &admin);
+    node.resume(project).await;
+    node
+}
+
 async fn finish_order(node: &Node, cart: &str) {
     node.expect(&format!("GET /orders/{cart}"), 200, r#""step":"paid""#)
         .await;
@@ -78,13 +88,11 @@ async fn waiting_orders_move_between_stores_and_shard_counts() {
     );
     let layouts = [(8, ""), (20, &two), (3, ""), (3, &one), (3, "")];
     let file = |id: usize| format!("{}/{id}.export", project.display());
-    let start =
-        |config: &str| Node::start(&project, config, &[("ADMIN__TOKEN_FILE", "admin.token")]);
 
     let mut config = configure(&project, 0, 8, "");
     let carts = |id: usize| (0..3).map(move |number| format!("cart-{id}-{number}"));
     for (id, &(shards, store)) in layouts[1..].iter().enumerate() {
-        let mut node = start(&config);
+        let mut node = start(&project, &config).await;
         for cart in carts(id) {
             node.check_out_tea(&cart).await;
         }
@@ -130,7 +138,7 @@ async fn waiting_orders_move_between_stores_and_shard_counts() {
         assert_eq!(imported["types"]["carts"]["shards"], shards);
     }
 
-    let node = start(&config);
+    let node = start(&project, &config).await;
     for cart in (0..layouts.len() - 1).flat_map(carts) {
         finish_order(&node, &cart).await;
     }

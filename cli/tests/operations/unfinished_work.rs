@@ -123,6 +123,8 @@ async fn restored_cluster_fires_the_timer_and_resumes_the_saga() {
     }
 
     let mut new = start(temporary.path(), "new", 1).await;
+    in_process::cli(&new.cluster).ok("tasks resume").await;
+
     let tick = next(&mut new.ticks).await;
     assert_eq!((&*tick.name, tick.due), ("remind", UNIX_EPOCH + HOUR));
 

@@ -1,16 +1,16 @@
-//! Inspects and repairs a durable entity, and lists the failing tasks. Every node can read the
-//! store and reach the shards, so the endpoint need not host the entity or know its type.
+//! Inspects and repairs a durable entity. Every node can read the store and reach the shards, so
+//! the endpoint need not host the entity or know its type.
 
 use axum::Json;
 use axum::extract::{Query, State};
-use greenroom_protocols::durable::{CommandError, EntityInfo, TaskInfo};
+use greenroom_protocols::durable::{CommandError, EntityInfo};
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::cbor::record_to_json;
 use super::error::{ApiError, ApiResult};
 use super::parked::runtime;
-use super::responses::{EntityEvent, EntityHistory, Listing, MAX_LISTED, unix_millis};
+use super::responses::{EntityEvent, EntityHistory, unix_millis};
 use crate::cluster::Cluster;
 
 /// The most events in one response, each of which can have the size of a commit.
@@ -109,21 +109,4 @@ pub(super) async fn history(
         events,
         tasks,
     }))
-}
-
-pub(super) async fn failing_tasks(State(cluster): State<Cluster>) -> ApiResult<Listing<TaskInfo>> {
-    // Asking for one more than the limit shows whether the listing is complete.
-    let mut items = runtime(&cluster)
-        .await?
-        .failing_tasks(MAX_LISTED + 1)
-        .await
-        .map_err(ApiError::unavailable)?;
-
-    let mut warnings = Vec::new();
-    if items.len() > MAX_LISTED {
-        items.truncate(MAX_LISTED);
-        warnings.push(format!("listing only {MAX_LISTED} of the failing tasks"));
-    }
-
-    Ok(Json(Listing { items, warnings }))
 }

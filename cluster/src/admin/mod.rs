@@ -36,6 +36,7 @@ mod routes;
 mod sagas;
 mod server;
 mod status;
+mod tasks;
 mod tls;
 mod transactions;
 mod verify;

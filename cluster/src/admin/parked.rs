@@ -85,7 +85,7 @@ pub(super) async fn control(
     }
 }
 
-fn api_error(error: CommandError) -> ApiError {
+pub(super) fn api_error(error: CommandError) -> ApiError {
     match error {
         CommandError::Invalid(error) => ApiError::not_found(error),
         error => ApiError::unavailable(error),

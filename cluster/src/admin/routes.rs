@@ -6,8 +6,8 @@ use axum::routing::{any, delete, get, post, put};
 
 use super::error::ApiError;
 use super::{
-    backup, drain, entities, parked, peers, projections, reconfigure, sagas, status, transactions,
-    verify,
+    backup, drain, entities, parked, peers, projections, reconfigure, sagas, status, tasks,
+    transactions, verify,
 };
 use crate::cluster::Cluster;
 
@@ -15,7 +15,7 @@ use crate::cluster::Cluster;
 pub(super) fn queries() -> Router<Cluster> {
     Router::new()
         .route("/history", get(entities::history))
-        .route("/tasks", get(entities::failing_tasks))
+        .route("/tasks", get(tasks::list))
         .route("/parked", get(parked::list))
         .route("/projections", get(projections::list))
         .route("/sagas", get(sagas::list))
@@ -39,6 +39,8 @@ pub(super) fn for_clients(cluster: &Cluster) -> Router {
         .route("/v1/entity", get(entities::show).delete(entities::delete))
         .route("/v1/entity/rebuild", post(entities::rebuild))
         .route("/v1/parked", post(parked::control))
+        .route("/v1/tasks", post(tasks::control))
+        .route("/v1/pause", put(tasks::pause).delete(tasks::resume))
         .route("/v1/projections", post(projections::control))
         .route("/v1/sagas/{name}", post(sagas::control))
         .route("/v1/transactions", get(transactions::list))

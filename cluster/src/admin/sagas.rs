@@ -60,7 +60,7 @@ async fn host_of(peers: &Peers<'_>, name: &str) -> Result<String, ApiError> {
     hosts.remove(name).ok_or_else(|| {
         ApiError::not_found(format!(
             "no running node has started sagas named {name:?}; the steps of a choreography are \
-             tasks, so see `greenroom tasks` for those"
+             tasks, so see `greenroom tasks list` for those"
         ))
     })
 }

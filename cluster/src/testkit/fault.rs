@@ -67,6 +67,8 @@ pub enum ClusterFault {
     ServiceSlow(&'static str, Duration),
     /// The service refuses all calls.
     ServiceDown(&'static str),
+    /// The service rejects the credentials of all calls, before it looks at anything else.
+    ServiceUnauthorized(&'static str),
     /// The service executes the calls, but its replies are lost.
     ServiceLosesReplies(&'static str),
     /// Every other call to the service times out, starting with the first. Its request arrives this
@@ -143,6 +145,7 @@ impl ClusterFault {
                     Self::ServiceSlow(name, up_to(5_000, sampler))
                 })
                 .with(1, move |_| Self::ServiceDown(name))
+                .with(1, move |_| Self::ServiceUnauthorized(name))
                 .with(2, move |_| Self::ServiceLosesReplies(name));
         }
 
@@ -177,6 +180,7 @@ impl ClusterFault {
             | Self::ConnectionReset(a, b) => vec![*a, *b],
             Self::ServiceSlow(..)
             | Self::ServiceDown(_)
+            | Self::ServiceUnauthorized(_)
             | Self::ServiceLosesReplies(_)
             | Self::ServiceLateRequests(..) => vec![],
         }
@@ -186,6 +190,7 @@ impl ClusterFault {
         match *self {
             Self::ServiceSlow(name, _)
             | Self::ServiceDown(name)
+            | Self::ServiceUnauthorized(name)
             | Self::ServiceLosesReplies(name)
             | Self::ServiceLateRequests(name, _) => Some(name),
             _ => None,
@@ -240,6 +245,7 @@ impl fmt::Display for ClusterFault {
             Self::ClockBehind(node, by) => write!(f, "the clock of n{node} is {by:?} behind"),
             Self::ServiceSlow(name, by) => write!(f, "calls to {name} take {by:?} longer"),
             Self::ServiceDown(name) => write!(f, "{name} is down"),
+            Self::ServiceUnauthorized(name) => write!(f, "{name} rejects all credentials"),
             Self::ServiceLosesReplies(name) => write!(f, "{name} loses its replies"),
             Self::ServiceLateRequests(name, by) => write!(f, "calls to {name} arrive {by:?} late"),
         }

@@ -9,6 +9,7 @@ mod late;
 mod late_attempts;
 mod nodes;
 mod progress;
+mod restore;
 mod schema;
 mod service;
 mod simulated_cluster;
@@ -16,6 +17,7 @@ mod simulation;
 mod trace;
 
 pub use fault::ClusterFault;
+pub use restore::SimulatedBackup;
 pub use schema::{Schema, SchemaExt};
 pub use service::{ExternalService, ServiceError};
 pub use simulated_cluster::{SimulatedCluster, SimulatedClusterExt};

@@ -71,6 +71,8 @@ pub(super) struct Nodes {
     faults: RefCell<Vec<ClusterFault>>,
     /// The number of calls to [`fast_forward`](Self::fast_forward) in progress.
     skips: Cell<usize>,
+    /// Rises with each restore.
+    pub(super) cluster_id: Cell<u8>,
     /// Notified when the faults change, and when a node has started.
     changed: Notify,
 }
@@ -168,6 +170,7 @@ impl Nodes {
             hosts,
             faults: RefCell::default(),
             skips: Cell::new(0),
+            cluster_id: Cell::new(0),
             changed: Notify::new(),
         }
     }
@@ -268,6 +271,7 @@ impl Nodes {
         let mut builder = Cluster::builder()
             .voters(voters)
             .node_name(&host.name)
+            .cluster_id(self.cluster_id.get())
             .listen(host.address())
             .storage(replicated, local)
             .configure_node(move |node| node.with_network(&network));

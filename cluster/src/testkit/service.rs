@@ -1,5 +1,7 @@
 //! [`ExternalService`]: a stand-in for a service outside the cluster.
 
+use std::any::Any;
+use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -40,6 +42,8 @@ pub struct ExternalService<S>(pub(super) Arc<Service<S>>);
 pub(super) struct Service<S> {
     name: &'static str,
     state: Mutex<S>,
+    /// The request that each idempotency key stands for.
+    keys: Mutex<BTreeMap<String, KeyedRequest>>,
     faults: Mutex<Faults>,
     trace: Mutex<Option<Trace>>,
     /// When the last request that a fault has delayed arrives.
@@ -47,10 +51,16 @@ pub(super) struct Service<S> {
     late: Mutex<LateRequests>,
 }
 
+struct KeyedRequest {
+    done_at: Instant,
+    reply: Box<dyn Any + Send>,
+}
+
 #[derive(Clone, Copy, Default)]
 struct Faults {
     delay: Duration,
     is_down: bool,
+    is_unauthorized: bool,
     loses_replies: bool,
 }
 
@@ -64,6 +74,14 @@ pub enum ServiceError {
     /// No reply arrived within 1 s. The call may have had its effect, or may have it later.
     #[error("the service did not reply")]
     TimedOut,
+    /// Like HTTP's 401. This call had no effect, but the service has not looked up its idempotency
+    /// key, so an earlier one may have had one.
+    #[error("the service rejected the credentials (401)")]
+    Unauthorized,
+    /// Like HTTP's 409. The service is still working on an earlier call with the same idempotency
+    /// key.
+    #[error("the service is still working on this idempotency key (409)")]
+    InProgress,
 }
 
 impl<S: Default> ExternalService<S> {
@@ -73,6 +91,7 @@ impl<S: Default> ExternalService<S> {
         Self(Arc::new(Service {
             name,
             state: Mutex::default(),
+            keys: Mutex::default(),
             faults: Mutex::default(),
             trace: Mutex::default(),
             delayed_until: Mutex::default(),
@@ -124,6 +143,10 @@ impl<S> ExternalService<S> {
                 service.record("refuses a call");
                 return Err(ServiceError::Refused);
             }
+            if faults.is_unauthorized {
+                service.record("rejects the credentials of a call");
+                return Err(ServiceError::Unauthorized);
+            }
 
             let reply = request(&mut service.state.lock());
             if faults.loses_replies {
@@ -144,6 +167,70 @@ impl<S> ExternalService<S> {
         }
     }
 
+    /// Like [`call`](Self::call), for a service that honors an idempotency key, as a payment
+    /// provider does (IETF draft *The Idempotency-Key HTTP Header Field*).
+    ///
+    /// The first call with `key` executes `request`, and is answered after `duration`. Until then,
+    /// a repeat fails with [`InProgress`](ServiceError::InProgress). Later ones get the same reply.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use greenroom::testkit::ExternalService;
+    ///
+    /// # greenroom::testkit::run(0, async |_| {
+    /// let bank = ExternalService::<u64>::new("bank");
+    /// for _ in 0..2 {
+    ///     let charge = bank.call_with_key("invoice 7", Duration::from_secs(3), |sum| *sum += 5);
+    ///     charge.await.expect("no fault is active");
+    /// }
+    /// assert_eq!(bank.inspect(|sum| *sum), 5);
+    /// # });
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ServiceError`] while a fault is active, or the service works on `key`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `key` was used for a request with another type of reply.
+    ///
+    /// # Cancel safety
+    ///
+    /// Same as [`call`](Self::call).
+    pub async fn call_with_key<R: Clone + Send + 'static>(
+        &self,
+        key: &str,
+        duration: Duration,
+        request: impl FnOnce(&mut S) -> R + Send + 'static,
+    ) -> Result<R, ServiceError>
+    where
+        S: Send + 'static,
+    {
+        let service = Arc::clone(&self.0);
+        let key = key.to_owned();
+        let execute_once = move |state: &mut S| {
+            let now = Instant::now();
+            let mut keys = service.keys.lock();
+            if keys.get(&key).is_some_and(|first| now < first.done_at) {
+                return Err(ServiceError::InProgress);
+            }
+
+            let first = keys.entry(key).or_insert_with(|| KeyedRequest {
+                done_at: now + duration,
+                reply: Box::new(request(state)),
+            });
+            let reply = first.reply.downcast_ref::<R>();
+            let reply = reply.expect("an idempotency key must stand for one request");
+            Ok((first.done_at, reply.clone()))
+        };
+
+        let (done_at, reply) = self.call(execute_once).await??;
+        sleep_until(done_at).await;
+        Ok(reply)
+    }
+
     /// Reads the state at once and without faults, for the assertions of a test. `read` must not
     /// use this service.
     pub fn inspect<R>(&self, read: impl FnOnce(&S) -> R) -> R {
@@ -154,7 +241,8 @@ impl<S> ExternalService<S> {
 impl<S> Service<S> {
     async fn execute_late<R>(self: Arc<Self>, mut held: Held, request: impl FnOnce(&mut S) -> R) {
         held.wait().await;
-        if self.faults.lock().is_down {
+        let faults = *self.faults.lock();
+        if faults.is_down || faults.is_unauthorized {
             self.record("refuses a late call");
             return;
         }
@@ -194,6 +282,7 @@ impl<S: Default + Debug> AnyService for Service<S> {
 
     fn reset(&self, trace: &Trace) {
         *self.state.lock() = S::default();
+        self.keys.lock().clear();
         *self.trace.lock() = Some(trace.clone());
         *self.delayed_until.lock() = None;
         *self.late.lock() = LateRequests::default();
@@ -222,6 +311,7 @@ impl<S: Default + Debug> AnyService for Service<S> {
             match fault {
                 ClusterFault::ServiceSlow(_, by) => faults.delay = faults.delay.saturating_add(*by),
                 ClusterFault::ServiceDown(_) => faults.is_down = true,
+                ClusterFault::ServiceUnauthorized(_) => faults.is_unauthorized = true,
                 ClusterFault::ServiceLateRequests(_, by) => {
                     lateness = lateness.max(Some(TIMEOUT.saturating_add(*by)));
                 }

@@ -1,17 +1,21 @@
 //! A choreography whose services are nodes of a cluster.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use futures::FutureExt;
 use futures::future::join_all;
+use greenroom::System;
 use greenroom::cluster::Cluster;
 use greenroom::saga::{
     IdempotencyTable, SagaDefinition, SagaError, SagaOutcome, StepContext, StepError,
 };
 use greenroom::testkit::{ExternalService, Simulation};
+use greenroom::unstable::backup::transfer::{Export, verify};
+use greenroom::unstable::cluster::ClusterBuilderExt;
+use greenroom::unstable::journal::{MemoryDisk, MemoryStorage};
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::shop::{Deployment, VOTERS, assert_contains, start_in, stop};
 
@@ -181,4 +185,50 @@ async fn each_node_runs_its_steps_and_an_id_is_kept_for_its_retention() {
         .sleep("sleep", ["lie down"], Duration::from_secs(1));
     let refused = nodes[0].choreography("naps", nap.build().unwrap(), &["sleep"]);
     assert_contains(&format!("{:?}", refused.await.unwrap_err()), &["sleep"]);
+}
+
+/// Returns the number of stored records, some days after `count` sagas have finished.
+async fn records_after(count: usize) -> u64 {
+    // A day passes in ten seconds, once the sagas have had ten seconds.
+    let origin = Instant::now();
+    let late = move || origin.elapsed().saturating_sub(Duration::from_secs(10));
+    let clock =
+        move || UNIX_EPOCH + Duration::from_secs(1 << 30) + origin.elapsed() + late() * 8_640;
+    let system = System::builder("agency").wall_clock(clock).build();
+
+    let disk = MemoryDisk::default();
+    let builder = Cluster::builder().toml("sharding.shard_count = 1");
+    let builder = builder.storage(MemoryStorage::with_disk(&disk), MemoryStorage::default());
+    let cluster = start_in(system, builder).await;
+
+    let trip = SagaDefinition::<()>::builder("trip")
+        .retriable("there", [], async |_| Ok(()))
+        .retriable("back", ["there"], async |_| Ok(()));
+    let trips = cluster.choreography("trips", trip.build().unwrap(), &["there", "back"]);
+    let trips = trips.await.unwrap();
+    for outcome in join_all((0..count).map(|id| trips.run(id.to_string(), ()))).await {
+        assert_eq!(outcome.unwrap(), SagaOutcome::Completed);
+    }
+
+    sleep(Duration::from_secs(120)).await;
+    stop(&cluster).await;
+
+    let export = Export {
+        entity_log: "greenroom.events",
+        omitted: vec!["greenroom.shards", "greenroom.location"],
+        scratch: std::env::temp_dir(),
+        ..Export::default()
+    };
+    let mut file = Vec::new();
+    let source = MemoryStorage::with_disk(&disk);
+    export.run(&mut [source], &mut file, &|_| {}).unwrap();
+
+    let types = verify(&mut &file[..], &|_| {}).unwrap().types;
+    types.values().map(|exported| exported.records).sum()
+}
+
+#[tokio::test(start_paused = true)]
+async fn finished_sagas_leave_no_records() {
+    // A fixed number of entities count the runs, and the first sagas use all of them.
+    assert_eq!(records_after(150).await, records_after(100).await);
 }

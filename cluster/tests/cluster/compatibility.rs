@@ -1,10 +1,10 @@
-//! Each change that the codec guide lists, against each kind of stored request.
+//! Each change that the codec guide lists, against each kind of stored request and outcome.
 
 use std::time::Duration;
 
-use futures::future::join;
+use futures::future::{join, try_join_all};
 use greenroom::codec::{self, CodecError, Stored};
-use greenroom::durable::{CommandError, EntityRef, Schedule};
+use greenroom::durable::{CommandError, EntityRef, Schedule, StepError, TaskOutcome};
 use greenroom::prelude::*;
 use greenroom::saga::{SagaDefinition, SagaError, SagaName, SagaSignal, Sagas, StepContext};
 use greenroom::testkit::{ClusterFault, SimulatedCluster, Simulation};
@@ -124,7 +124,7 @@ macro_rules! release {
 
             type Value = $value;
 
-            const SIGNAL: SagaSignal<Value> = SagaSignal::new("value").decode_with(read);
+            const SIGNAL: SagaSignal<Value> = SagaSignal::new("value");
 
             fn read(stored: Stored<'_>) -> Result<Value, CodecError> {
                 match stored.version() {
@@ -209,6 +209,7 @@ macro_rules! release {
                 };
                 let saga = SagaDefinition::builder("saga")
                     .version($version, read)
+                    .migrate_results(|_, result| codec::encode($version, &read(result)?).map(Some))
                     .compensatable_on("note", [], &books, key, note, |book, _| book.values())
                     .wait_for(SIGNAL, ["note"], 10 * HOUR)
                     .wait_for(CONTINUE, ["value"], 10 * HOUR)
@@ -222,14 +223,15 @@ macro_rules! release {
 
             async fn handles(sim: &Sim) -> (DurableEntities<Book>, Sagas<Value, Value>) {
                 let runtime = sim.cluster(0).await.entity_runtime().await.expect("it has started");
-                let sagas = Sagas::client(&runtime, "sagas").version($version);
-                (runtime.entities(), sagas.decode_results_with(read))
+                let sagas = Sagas::client(&runtime, "sagas").version($version, read);
+                (runtime.entities(), sagas)
             }
 
             /// Runs or repeats a saga whose result is the reply of an entity, without a hook.
             async fn reply(sim: &Sim, row: usize, value: &Value) -> Result<Value, Failure> {
                 let runtime = sim.cluster(0).await.entity_runtime().await?;
-                let sagas = Sagas::client(&runtime, "replies").version($version);
+                let sagas = Sagas::client(&runtime, "replies");
+                let sagas = sagas.version($version, |result| result.unsupported());
                 Ok(sagas.run(row.to_string(), value.clone()).await??)
             }
 
@@ -301,6 +303,126 @@ macro_rules! release {
     };
 }
 
+/// Defines a release of two services, whose outcomes have the type `$value`. The node `n0` hosts
+/// only the shelves, and `n1` only the readers.
+macro_rules! services {
+    ($module:ident, $value:ty, $version:literal, $upgrade:expr) => {
+        mod $module {
+            use super::*;
+
+            type Value = $value;
+
+            const LOOKUPS: SagaName<usize, Value> = SagaName::new("lookups");
+
+            fn migrate(stored: Stored<'_>) -> Result<Option<Vec<u8>>, CodecError> {
+                codec::encode($version, &$upgrade(stored.decode()?)).map(Some)
+            }
+
+            struct Shelf(Vec<Value>);
+
+            #[entity(name = "shelves", state = ())]
+            impl Shelf {
+                const REPLY_VERSION: u32 = $version;
+
+                fn migrate_reply(
+                    _: &ShelfCommand,
+                    reply: Stored<'_>,
+                ) -> Result<Option<Vec<u8>>, CodecError> {
+                    migrate(reply)
+                }
+
+                #[message]
+                fn get(&self, row: usize) -> Value {
+                    self.0[row].clone()
+                }
+            }
+
+            /// It handles no outcomes while it has values of its own, so those stay in the store.
+            struct Reader(Vec<Value>);
+
+            #[entity(name = "readers", state = Vec<String>)]
+            impl Reader {
+                const REPLY_VERSION: u32 = $version;
+
+                fn migrate_reply(
+                    command: &ReaderCommand,
+                    reply: Stored<'_>,
+                ) -> Result<Option<Vec<u8>>, CodecError> {
+                    match command {
+                        ReaderCommand::Work { .. } => migrate(reply),
+                        _ => Ok(None),
+                    }
+                }
+
+                #[message]
+                fn read(&self, row: usize, ctx: &mut EntityContext<Self>) {
+                    ctx.ask::<Shelf>("shelf").get(row).then().got();
+                    if !self.0.is_empty() {
+                        ctx.run().work(row).then().got();
+                        ctx.start_saga(LOOKUPS, &row.to_string(), &row).then().got();
+                    }
+                }
+
+                #[task]
+                async fn work(&self, row: usize) -> Result<Value, StepError> {
+                    Ok(self.0[row].clone())
+                }
+
+                #[message]
+                fn got(
+                    &self,
+                    outcome: TaskOutcome<Value>,
+                    ctx: &mut EntityContext<Self>,
+                ) -> Result<(), String> {
+                    ctx.state_mut().push(text(&outcome));
+                    self.0.is_empty().then_some(()).ok_or("not yet".to_owned())
+                }
+
+                #[message]
+                fn outcomes(&self, ctx: &mut EntityContext<Self>) -> Vec<String> {
+                    ctx.state().clone()
+                }
+            }
+
+            pub(super) async fn setup(cluster: Cluster, values: Vec<Value>) -> ActorResult {
+                if cluster.node().name() == "n0" {
+                    cluster.durable(move |_| Shelf(values.clone())).await?;
+                    return Ok(());
+                }
+
+                let results = values.clone();
+                let get = async move |step: StepContext<usize>| Ok(results[*step.input()].clone());
+                let lookup = SagaDefinition::builder("lookup")
+                    .version($version, |input| input.decode())
+                    .migrate_results(|_, result| migrate(result))
+                    .retriable("get", [], get);
+                cluster.sagas(LOOKUPS, lookup.build()?).await?;
+                cluster.durable_client::<Shelf>().await?;
+                cluster.durable(move |_| Reader(values.clone())).await?;
+                Ok(())
+            }
+
+            /// Makes the reader of each row start its work, and returns what they have got so far.
+            pub(super) async fn read(sim: &Sim, rows: usize) -> Vec<Vec<String>> {
+                let readers = sim
+                    .cluster(1)
+                    .await
+                    .durable_client::<Reader>()
+                    .await
+                    .unwrap();
+                let reader = |row: usize| readers.get(&row.to_string());
+                for row in 0..rows {
+                    reader(row).read(row).timeout(HOUR).await.unwrap();
+                }
+
+                sleep(Duration::from_secs(20)).await;
+                let outcomes = (0..rows).map(|row| reader(row).outcomes());
+                try_join_all(outcomes).await.unwrap()
+            }
+        }
+    };
+}
+
 /// A change that the codec cannot detect: euros become cents.
 fn to_cents(old: Old) -> u32 {
     match old {
@@ -316,6 +438,10 @@ fn unchanged(old: Old) -> New {
 release!(first, Old, Old::Other, 1, std::convert::identity::<Old>,);
 release!(compatible, New, New::Other, 1, unchanged, extra);
 release!(migrating, u32, 5, 2, to_cents,);
+
+services!(first_services, Old, 1, std::convert::identity::<Old>);
+services!(compatible_services, New, 1, unchanged);
+services!(migrating_services, u32, 2, to_cents);
 
 type Sim = SimulatedCluster<()>;
 
@@ -382,5 +508,98 @@ fn requests_of_an_earlier_version_pass_through_their_migrations() {
         deploy(sim, migrating::setup).await;
         wait(sim).await;
         migrating::check(sim, &[500]).await.unwrap();
+    });
+}
+
+/// Stores an outcome of each kind for each `$stored` value, and deploys `$new` only for the
+/// readers. Those outcomes, and a later reply of the old shelves, must then be as `$expected`.
+macro_rules! check_outcomes {
+    ($old:ident, $stored:expr, $new:ident, $expected:expr) => {{
+        let stored = $stored.to_vec();
+        let old = async move |cluster| $old::setup(cluster, stored.clone()).await;
+        let new = async |cluster| $new::setup(cluster, Vec::new()).await;
+
+        let simulation = Simulation::new(2, old).next_release(new);
+        let simulation = simulation.configure(|_, node| node.voters([("n0", "n0:7000")]));
+        let simulation = simulation.configure(shards(2)).repeat_every(0);
+        simulation.run(0..1, async |sim| {
+            let rows = $expected.len();
+            assert_eq!($old::read(sim, rows).await.concat(), [""; 0]);
+
+            sim.inject(ClusterFault::Upgrade(vec![1]));
+            sleep(Duration::from_secs(60)).await;
+
+            let expected = $expected.iter();
+            let expected = expected.map(|value| vec![text(&TaskOutcome::Done(value)); 4]);
+            assert_eq!($new::read(sim, rows).await, Vec::from_iter(expected));
+        });
+    }};
+}
+
+#[test]
+fn outcomes_survive_each_change_on_nodes_that_host_only_one_side() {
+    let (old, new): (Vec<_>, Vec<_>) = table().into_iter().unzip();
+    check_outcomes!(first_services, old, compatible_services, new);
+    check_outcomes!(
+        compatible_services,
+        new[..REVERSIBLE],
+        first_services,
+        old[..REVERSIBLE]
+    );
+    check_outcomes!(first_services, [Old::Integer(5)], migrating_services, [500]);
+}
+
+/// Defines a release of an entity whose state has the default `$default`.
+macro_rules! settings {
+    ($module:ident, $default:literal) => {
+        mod $module {
+            use super::*;
+
+            #[derive(Serialize, Deserialize)]
+            pub(super) struct Renews(bool);
+
+            impl Default for Renews {
+                fn default() -> Self {
+                    Self($default)
+                }
+            }
+
+            pub(super) struct Plan;
+
+            #[entity(name = "plans", state = Renews)]
+            impl Plan {
+                #[message]
+                fn renews(&self, choice: Option<bool>, ctx: &mut EntityContext<Self>) -> bool {
+                    if let Some(choice) = choice {
+                        ctx.state_mut().0 = choice;
+                    }
+                    ctx.state().0
+                }
+            }
+
+            pub(super) async fn setup(cluster: Cluster) -> ActorResult {
+                Ok(cluster.durable(|_| Plan).await.map(drop)?)
+            }
+
+            pub(super) async fn renews(sim: &Sim, key: &str, choice: Option<bool>) -> bool {
+                let plans = sim.cluster(0).await.durable_client::<Plan>().await.unwrap();
+                plans.get(key).renews(choice).await.unwrap()
+            }
+        }
+    };
+}
+
+settings!(off_by_default, false);
+settings!(on_by_default, true);
+
+#[test]
+fn acknowledged_value_that_equals_the_default_survives_a_new_default() {
+    simulation(off_by_default::setup).run(0..1, async |sim| {
+        assert!(!off_by_default::renews(sim, "decided", Some(false)).await);
+        assert!(!off_by_default::renews(sim, "undecided", None).await);
+
+        sim.rolling_restart(on_by_default::setup).await;
+        assert!(!on_by_default::renews(sim, "decided", None).await);
+        assert!(on_by_default::renews(sim, "undecided", None).await);
     });
 }

@@ -341,7 +341,7 @@ fn command_that_changes_nothing_commits_only_with_a_request_id() {
     one_host().run(0..1, async |sim| {
         let node = sim.node(0).await;
         let counter = node.counters.get("a");
-        assert_eq!(counter.add(0).await, Ok(0));
+        assert_eq!(counter.value().await, Ok(0));
         assert_eq!(node.statistic("counters", "commits_total").await, 0);
         assert_eq!(counter.add(3).await, Ok(3));
         assert_eq!(counter.value().await, Ok(3));
@@ -690,13 +690,19 @@ fn entity_without_events_sends_its_latest_state() {
 
         let write = async {
             sleep(ms(50)).await;
-            assert_eq!(counter.add(0).await, Ok(0));
             assert_eq!(counter.add(1).await, Ok(1));
         };
         assert_eq!(join(updates.next(), write).await.0, Ok(Update::State(1)));
-        assert_eq!(counter.add(1).await, Ok(2));
+
+        let write = async {
+            sleep(ms(50)).await;
+            assert_eq!(counter.add(0).await, Ok(1));
+            assert_eq!(counter.add(1).await, Ok(2));
+        };
+        assert_eq!(join(updates.next(), write).await.0, Ok(Update::State(2)));
         assert_eq!(counter.add(1).await, Ok(3));
-        assert_eq!(updates.next().await, Ok(Update::State(3)));
+        assert_eq!(counter.add(1).await, Ok(4));
+        assert_eq!(updates.next().await, Ok(Update::State(4)));
     });
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join;
 use greenroom::durable::{
     Change, CommandError, DurableConfig, EntityRef, FeedItem, Projection, ProjectionAction,
-    Schedule,
+    Schedule, TaskOutcome,
 };
 use greenroom::prelude::*;
 use greenroom::resilience::Backoff;
@@ -87,6 +87,15 @@ impl Account {
     fn order(&self, sagas: String, ctx: &mut EntityContext<Self>) {
         ctx.start_saga(SagaName::<_>::from(&sagas), "order", &1_i64);
     }
+
+    /// Asks for a reply that no node here can migrate.
+    #[message]
+    fn audit(&self, ctx: &mut EntityContext<Self>) {
+        ctx.ask::<Total>("all").total().then().audited();
+    }
+
+    #[message]
+    fn audited(&self, _total: TaskOutcome<i64>) {}
 
     #[message]
     fn balance(&self, ctx: &mut EntityContext<Self>) -> i64 {
@@ -619,6 +628,18 @@ fn call_waits_for_the_sagas_that_it_starts_and_names_missing_ones() {
 
         sim.settle().await;
         assert!(orders.unwrap().status("order").await.unwrap().is_some());
+    });
+}
+
+#[test]
+fn ask_needs_the_type_of_its_recipient_or_a_client() {
+    simulation(1, transfer).run(0..1, async |sim| {
+        let app = sim.node(0).await;
+        assert_error(app.accounts.get("ann").audit().await, "durable_client");
+
+        let start = sim.call(0, async |app| app.cluster.durable(|_| Total).await);
+        start.await.unwrap().unwrap();
+        assert_eq!(app.accounts.get("ann").audit().await, Ok(()));
     });
 }
 

@@ -86,7 +86,7 @@ impl Hook {
     #[message]
     fn fire(&self, statuses: Vec<Option<u16>>, ctx: &mut EntityContext<Self>) {
         for (name, status) in statuses.into_iter().enumerate() {
-            ctx.run(name).post(status);
+            ctx.run_named(name).post(status);
         }
     }
 

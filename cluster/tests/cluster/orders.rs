@@ -76,7 +76,7 @@ impl Services {
                         return Err(StepError::Unknown("the service is down".to_owned()));
                     }
                     "pay" if expected_outcome(order) == SagaOutcome::Compensated => {
-                        return Err(StepError::Refused("insufficient funds".to_owned()));
+                        return Err(StepError::confirmed_refusal("insufficient funds"));
                     }
                     "ship" => step.persist_with_step(SHIPMENTS, order, Vec::new()),
                     _ => {}

@@ -174,7 +174,27 @@ fn wait_for_tells_of_a_failure_that_happens_while_it_waits() {
     });
 }
 
-/// Makes the third of five events of the entity 0 fail, before one event of each other entity.
+#[test]
+fn wait_for_is_not_prolonged_by_later_callers() {
+    audited(1).configure(shards(1)).run(0..1, async |sim| {
+        let node = begin(sim).await;
+        node.world.lock().work = ms(400);
+        node.book(1, 1..=6).await;
+
+        let audit = node.ledgers.projection("audit");
+        let later = async {
+            sleep(ms(100)).await;
+            node.book(1, 7..=60).await;
+            sleep(ms(1_000)).await;
+            join_all((0..8).map(|_| audit.wait_for(&1, ms(60_000)))).await
+        };
+
+        let (first, later) = join(audit.wait_for(&1, ms(10_000)), later).await;
+        assert_eq!(first, Ok(()));
+        assert_eq!(later, vec![Ok(()); 8]);
+    });
+}
+
 #[test]
 fn wait_for_ignores_a_later_item_that_fails_in_the_same_shard() {
     audited(1).configure(shards(1)).run(0..1, async |sim| {

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use greenroom::Failure;
 use greenroom::durable::{
     Change, DurableConfig, FeedItem, Projection, ProjectionAction, Schedule, StepError, Task,
-    TaskError,
+    TaskOutcome,
 };
 use greenroom::prelude::*;
 use greenroom::saga::{SagaDefinition, SagaName, SagaSignal, Sagas};
@@ -82,7 +82,7 @@ impl Worker {
         let delay = Duration::from_millis(job % 5 * 700);
         ctx.set_timer(&name, Schedule::after(delay))
             .note(job, Step::Rung);
-        ctx.run(&name).work(job).then().end(job, Step::Worked);
+        ctx.run_named(&name).work(job).then().end(job, Step::Worked);
         ctx.start_saga(ORDERS, &name, &job)
             .then()
             .end(job, Step::Ordered);
@@ -108,14 +108,8 @@ impl Worker {
     }
 
     #[message]
-    fn end(
-        &self,
-        job: u64,
-        step: Step,
-        result: Result<(), TaskError>,
-        ctx: &mut EntityContext<Self>,
-    ) {
-        if result.is_ok() {
+    fn end(&self, job: u64, step: Step, result: TaskOutcome<()>, ctx: &mut EntityContext<Self>) {
+        if result == TaskOutcome::Done(()) {
             ctx.persist((job, step));
         }
     }
@@ -172,6 +166,8 @@ impl Stored {
             );
 
         let cluster = cluster.start(&system).await.expect("the node starts");
+        cluster.resume_tasks().await.expect("it has a leader");
+
         let order = SagaDefinition::builder("order").wait_for(PAID, [], 10 * LONG);
         let orders = cluster
             .sagas(ORDERS, order.build().expect("a valid definition"))

@@ -504,6 +504,7 @@ async fn recovered_cluster_has_higher_epochs_and_new_keys() {
     services.set_failing(&[]);
 
     let node = start_alone(&mut deployment).await;
+    node.resume_tasks().await.unwrap();
     let orders = services.orders(&node, 1).await;
     start_all(&orders, 60..80).await;
 

@@ -20,7 +20,7 @@ use greenroom::durable::StepError;
 use greenroom::prelude::*;
 use tokio::time::sleep;
 
-use subscription::{Subscription, SubscriptionCalls as _};
+use subscription::{Invoice, Subscription, SubscriptionCalls as _};
 
 const DAY: Duration = Duration::from_millis(50);
 
@@ -29,17 +29,23 @@ const DAY: Duration = Duration::from_millis(50);
 struct Provider;
 
 impl Provider {
-    async fn charge(&self, customer: String, _idempotency_key: String) -> Result<(), StepError> {
+    async fn charge(
+        &self,
+        customer: String,
+        invoice: usize,
+        _idempotency_key: String,
+    ) -> Result<(), StepError> {
         if customer == "bob" {
             println!("the card of {customer} is declined");
-            return Err(StepError::refused("declined"));
+            // The provider has looked up the key, so no attempt has charged the card.
+            return Err(StepError::confirmed_refusal("declined"));
         }
 
-        println!("the card of {customer} is charged");
+        println!("the card of {customer} is charged for invoice {invoice}");
         Ok(())
     }
 
-    async fn email(&self, customer: String, _idempotency_key: String) -> Result<(), StepError> {
+    async fn email(&self, customer: String) -> Result<(), StepError> {
         println!("{customer} gets a reminder");
         Ok(())
     }
@@ -65,12 +71,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     ann.open().await?;
     bob.open().await?;
 
-    while !ann.plan().await?.paid.contains(&true) || bob.plan().await?.is_active {
+    while !ann.plan().await?.invoices.contains(&Invoice::Paid) || bob.plan().await?.is_active {
         sleep(DAY).await;
     }
 
     assert!(ann.plan().await?.is_active);
-    assert!(!bob.plan().await?.paid.contains(&true));
+    assert!(!bob.plan().await?.invoices.contains(&Invoice::Paid));
     println!("ann has paid, and the subscription of bob is canceled");
 
     Ok(system.shutdown().await?)

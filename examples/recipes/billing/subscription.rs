@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use greenroom::durable::{Schedule, StepError, Task, TaskError};
+use greenroom::durable::{Schedule, StepError, Task, TaskOutcome};
 use greenroom::prelude::*;
 use serde::{Deserialize, Serialize};
 
 use super::Provider;
 
-/// How many declined charges of one invoice end the subscription.
+/// How many refused charges of one invoice end the subscription.
 const MAX_ROUNDS: u32 = 3;
 
 pub struct Subscription {
@@ -17,15 +17,22 @@ pub struct Subscription {
     pub day: Duration,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub enum Invoice {
+    Open,
+    Paid,
+    /// The customer may have been charged, so a person must look that up.
+    InDoubt,
+}
+
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub struct Plan {
     pub is_active: bool,
-    /// Whether each invoice has been paid.
-    pub paid: Vec<bool>,
+    pub invoices: Vec<Invoice>,
 }
 
-/// The state records whether each invoice has been paid. The key is the customer.
-#[entity(pub, name = "subscriptions", state = Vec<bool>)]
+/// The key is the customer.
+#[entity(pub, name = "subscriptions", state = Vec<Invoice>)]
 impl Subscription {
     #[message]
     fn open(&self, ctx: &mut EntityContext<Self>) {
@@ -38,26 +45,26 @@ impl Subscription {
     #[message]
     pub fn bill(&self, ctx: &mut EntityContext<Self>) {
         let invoice = ctx.state().len();
-        ctx.state_mut().push(false);
+        ctx.state_mut().push(Invoice::Open);
         self.collect(invoice, 1, ctx);
+
+        // A month without its tick may have been charged by a cluster whose data is lost.
+        let missed = ctx.tick().map_or(0, |tick| tick.missed);
+        ctx.state_mut()
+            .extend((0..missed).map(|_| Invoice::InDoubt));
     }
 
     #[message]
     fn collect(&self, invoice: usize, round: u32, ctx: &mut EntityContext<Self>) {
-        let customer = ctx.key().clone();
-
-        // A task cancels the pending task of the same name. It is named after its invoice, so that
-        // it does not cancel the charge of an earlier invoice that is still being retried.
-        ctx.run(invoice)
-            .charge(customer)
-            .then()
-            .charged(invoice, round);
+        let charge = ctx.run().charge(ctx.key().clone(), invoice);
+        charge.then().charged(invoice, round);
     }
 
-    /// An outage is retried with the same idempotency key. Only a declined card fails the task.
+    /// Any error but a declined card, even a 401, is retried with the same idempotency key.
     #[task]
-    async fn charge(&self, customer: String, task: Task) -> Result<(), StepError> {
-        self.provider.charge(customer, task.idempotency_key).await
+    async fn charge(&self, customer: String, invoice: usize, task: Task) -> Result<(), StepError> {
+        let key = task.idempotency_key;
+        self.provider.charge(customer, invoice, key).await
     }
 
     #[message]
@@ -65,29 +72,32 @@ impl Subscription {
         &self,
         invoice: usize,
         round: u32,
-        outcome: Result<(), TaskError>,
+        outcome: TaskOutcome<()>,
         ctx: &mut EntityContext<Self>,
     ) {
-        if outcome.is_ok() {
-            ctx.state_mut()[invoice] = true;
-            return;
+        match outcome {
+            TaskOutcome::Done(()) => ctx.state_mut()[invoice] = Invoice::Paid,
+            // Only now is it safe to try again with a new key.
+            TaskOutcome::Refused(_) => self.remind(invoice, round, ctx),
+            TaskOutcome::Unknown(_) => ctx.state_mut()[invoice] = Invoice::InDoubt,
         }
+    }
 
-        let customer = ctx.key().clone();
-        let name = format!("reminder {round} of invoice {invoice}");
-        ctx.run(&name).email(customer);
+    fn remind(&self, invoice: usize, round: u32, ctx: &mut EntityContext<Self>) {
+        ctx.run().email(ctx.key().clone());
 
         if round < MAX_ROUNDS {
             let later = Schedule::after(3 * self.day);
-            ctx.set_timer(&name, later).collect(invoice, round + 1);
+            ctx.set_timer(invoice, later).collect(invoice, round + 1);
         } else {
             self.cancel(ctx);
         }
     }
 
-    #[task]
-    async fn email(&self, customer: String, task: Task) -> Result<(), StepError> {
-        self.provider.email(customer, task.idempotency_key).await
+    /// The mail server has no idempotency keys, so a reminder is sent at most once.
+    #[task(max_attempts = 1)]
+    async fn email(&self, customer: String) -> Result<(), StepError> {
+        self.provider.email(customer).await
     }
 
     /// Stops issuing invoices. Those that have been issued are still collected.
@@ -96,11 +106,17 @@ impl Subscription {
         ctx.cancel_timer("bill");
     }
 
+    /// Forgets the customer. A charge that has started still runs, and its outcome is logged.
+    #[message]
+    fn erase(&self, ctx: &mut EntityContext<Self>) {
+        ctx.delete();
+    }
+
     #[message]
     fn plan(&self, ctx: &mut EntityContext<Self>) -> Plan {
         Plan {
             is_active: ctx.has_timer("bill"),
-            paid: ctx.state().clone(),
+            invoices: ctx.state().clone(),
         }
     }
 }

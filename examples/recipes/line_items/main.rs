@@ -38,7 +38,7 @@ impl Supplier {
     /// reserves nothing more.
     async fn reserve(&self, quantity: u32, idempotency_key: String) -> Result<String, StepError> {
         if quantity >= 10 {
-            return Err(StepError::refused("out of stock"));
+            return Err(StepError::confirmed_refusal("out of stock"));
         }
 
         let mut reservations = self.reservations.lock().await;

@@ -2,7 +2,7 @@
 
 use std::mem;
 
-use greenroom::durable::{StepError, Task, TaskError};
+use greenroom::durable::{StepError, Task, TaskOutcome};
 use greenroom::prelude::*;
 use serde::{Deserialize, Serialize};
 
@@ -37,29 +37,35 @@ impl Order {
         lines.open = quantities.len();
 
         for (line, quantity) in quantities.into_iter().enumerate() {
-            ctx.run(line).reserve(quantity).then().reserved();
+            ctx.run_named(line).reserve(quantity).then().reserved();
         }
     }
 
-    /// The attempts have no limit, so each line ends as either reserved or refused.
+    /// Returns the ID of the reservation, which is the idempotency key.
     #[task(max_concurrent = 4)]
     async fn reserve(&self, quantity: u32, task: Task) -> Result<String, StepError> {
         self.supplier.reserve(quantity, task.idempotency_key).await
     }
 
     #[message]
-    fn reserved(&self, outcome: Result<String, TaskError>, ctx: &mut EntityContext<Self>) {
+    fn reserved(&self, outcome: TaskOutcome<String>, ctx: &mut EntityContext<Self>) {
+        let key = ctx.task().map(|task| task.idempotency_key.clone());
         let lines = ctx.state_mut();
         lines.open -= 1;
         match outcome {
-            Ok(reservation) => lines.reservations.push(reservation),
-            Err(_) => lines.is_refused = true,
+            TaskOutcome::Done(reservation) => lines.reservations.push(reservation),
+            TaskOutcome::Refused(_) => lines.is_refused = true,
+            // The supplier may hold the line, so it is released with the others.
+            TaskOutcome::Unknown(_) => {
+                lines.reservations.extend(key);
+                lines.is_refused = true;
+            }
         }
 
         // This also releases a reservation that arrives after the refusal.
         if lines.is_refused {
             for reservation in mem::take(&mut lines.reservations) {
-                ctx.run(&reservation).release(reservation);
+                ctx.run().release(reservation);
             }
         }
     }

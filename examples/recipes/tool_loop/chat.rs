@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use greenroom::durable::{Schedule, StepError, Task, TaskError};
+use greenroom::durable::{Schedule, StepError, Task, TaskOutcome};
 use greenroom::prelude::*;
 use serde::{Deserialize, Serialize};
 
@@ -35,16 +35,14 @@ impl Chat {
         turns.push(turn.clone());
     }
 
-    /// Appends `turn` at the index `number`, and starts the next turn. A failed task ends the
-    /// conversation with its error as the answer.
+    /// Appends `turn` at the index `number`, and starts the next turn.
     #[message]
-    fn add(&self, number: usize, turn: Result<Turn, TaskError>, ctx: &mut EntityContext<Self>) {
+    fn add(&self, number: usize, turn: Turn, ctx: &mut EntityContext<Self>) {
         // An approval and its timeout have the same number, so the later one is ignored.
         if number != ctx.state().len() {
             return;
         }
 
-        let turn = turn.unwrap_or_else(|error| Turn::Answer(error.to_string()));
         let turns = ctx.persist(turn.clone()).clone();
 
         let next = number + 1;
@@ -53,10 +51,21 @@ impl Chat {
             Turn::ToolCall { is_safe: false, .. } => {
                 let denial = Turn::ToolResult("denied".into());
                 ctx.set_timer("approval", Schedule::after(APPROVAL_TIMEOUT))
-                    .add(next, Ok(denial));
+                    .add(next, denial);
             }
-            _ => ctx.run("turn").advance(turns).then().add(next),
+            _ => ctx.run().advance(turns).then().advanced(next),
         }
+    }
+
+    /// A task without a result ends the conversation.
+    #[message]
+    fn advanced(&self, number: usize, outcome: TaskOutcome<Turn>, ctx: &mut EntityContext<Self>) {
+        let turn = match outcome {
+            TaskOutcome::Done(turn) => turn,
+            TaskOutcome::Refused(error) => Turn::Answer(format!("nothing was done: {error}")),
+            TaskOutcome::Unknown(error) => Turn::Answer(format!("it may have been done: {error}")),
+        };
+        self.add(number, turn, ctx);
     }
 
     /// Runs the tool that the last turn names, or else calls the model.

@@ -62,7 +62,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let chat = chats.get("ann");
     let prompt = Turn::Prompt("My order arrived broken.".into());
-    chat.add(0, Ok(prompt)).await?;
+    chat.add(0, prompt).await?;
 
     // This loop plays the person who approves each dangerous call.
     let turns = loop {
@@ -71,7 +71,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             Some(Turn::Answer(_)) => break turns,
             Some(Turn::ToolCall { tool, is_safe }) if !is_safe => {
                 let approval = Turn::Approved(tool.clone());
-                chat.add(turns.len(), Ok(approval)).await?;
+                chat.add(turns.len(), approval).await?;
             }
             _ => sleep(Duration::from_millis(10)).await,
         }

@@ -1,6 +1,6 @@
 //! [`Account`]: an entity that pays other accounts.
 
-use greenroom::durable::TaskError;
+use greenroom::durable::TaskOutcome;
 use greenroom::prelude::*;
 
 pub struct Account;
@@ -34,10 +34,12 @@ impl Account {
 
     /// Receives the outcome of the deposit, and refunds the money if it was refused.
     #[message]
-    fn paid(&self, cents: u64, outcome: Result<(), TaskError>, ctx: &mut EntityContext<Self>) {
-        if outcome.is_err() {
-            let balance = ctx.state_mut().get_or_insert(0);
-            *balance += cents;
+    fn paid(&self, cents: u64, outcome: TaskOutcome<()>, ctx: &mut EntityContext<Self>) {
+        match outcome {
+            TaskOutcome::Refused(_) => *ctx.state_mut().get_or_insert(0) += cents,
+            // It is unknown only if an operator has discarded the message, and a refund could then
+            // create money.
+            TaskOutcome::Done(()) | TaskOutcome::Unknown(_) => {}
         }
     }
 

@@ -11,25 +11,31 @@ use greenroom_resilience::{Backoff, Jitter, Outcome};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+/// The refusals in a row after which a task without `max_attempts` gives up, if an earlier attempt
+/// keeps them from being final. With the default backoff, that is one or two minutes.
+pub(crate) const MAX_UNCONFIRMED_REFUSALS: u32 = 10;
+
 /// An attempt of a task, which returns its encoded result.
 pub type AttemptFuture = BoxFuture<'static, Result<Result<Vec<u8>, CodecError>, StepError>>;
 
 /// A task, as its attempts and the handler of its outcome see it.
 ///
-/// See `docs/protocols/durable.md#tasks`.
+/// See `docs/protocols/tasks.md`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(alias = "activity")]
 #[non_exhaustive]
 pub struct Task {
-    /// The name that the entity has given it.
+    /// The name that the entity has given it, or else a generated one that starts with `#`.
     pub name: String,
     /// 32 hexadecimal digits that are the same for all attempts, and that no other task has.
-    pub idempotency_key: String,
-    /// The number of the attempt, from 1. One that a crash or a move has interrupted is repeated
-    /// with the same number.
     ///
-    /// That repeat begins at once. The number and the time of the next attempt are stored.
+    /// See `docs/protocols/tasks.md#after-a-restore`.
+    pub idempotency_key: String,
+    /// The number of the attempt, from 1. One that a crash or a shutdown has interrupted counts.
     pub attempt: u32,
+    /// Whether the receiver may have seen the key: an earlier attempt has an unknown outcome, or a
+    /// restore may have lost the record of one.
+    pub may_be_repeat: bool,
 }
 
 impl Task {
@@ -40,6 +46,48 @@ impl Task {
             name: name.to_owned(),
             idempotency_key: idempotency_key.to_owned(),
             attempt: 1,
+            may_be_repeat: false,
+        }
+    }
+}
+
+/// How a task, a message or a saga has ended, as the entity that has started it learns.
+///
+/// It is not a `Result`, because there are two ways to have no result. Only after one of them is it
+/// safe to start the work again.
+///
+/// See `docs/protocols/tasks.md#outcomes`.
+///
+/// # Examples
+///
+/// ```
+/// use greenroom::durable::TaskOutcome;
+///
+/// fn next_action(charge: TaskOutcome<String>) -> String {
+///     match charge {
+///         TaskOutcome::Done(receipt) => format!("send the receipt {receipt}"),
+///         TaskOutcome::Refused(_) => "ask for another card".to_owned(),
+///         TaskOutcome::Unknown(_) => "look the charge up".to_owned(),
+///     }
+/// }
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[must_use = "the work may have been refused, or may have an unknown outcome"]
+pub enum TaskOutcome<T> {
+    /// It has taken effect, with this result.
+    Done(T),
+    /// It has had no effect, and never will.
+    Refused(TaskError),
+    /// It may have had an effect, or may still have one. Starting it again could repeat that.
+    Unknown(TaskError),
+}
+
+impl<T> From<TaskError> for TaskOutcome<T> {
+    fn from(error: TaskError) -> Self {
+        if error.may_have_had_effect() {
+            Self::Unknown(error)
+        } else {
+            Self::Refused(error)
         }
     }
 }
@@ -51,11 +99,11 @@ pub enum TaskError {
     /// It has no effect: the task or the recipient has refused, or the saga was compensated.
     #[error("refused: {0}")]
     Refused(String),
-    /// All attempts of the task have failed, the last with this error. Any may have had an effect.
+    /// The task has given up, and this is its last error. Any attempt may have had an effect.
     #[error("failed too often: {0}")]
     Exhausted(String),
-    /// The entity has cancelled or replaced the task, or was deleted. For a message or a saga, an
-    /// operator has discarded the parked message.
+    /// The entity or an operator has cancelled the task. For a message or a saga, an operator has
+    /// discarded the parked message.
     #[error("cancelled{}", if *.may_have_run { ", but it may have run" } else { " before it ran" })]
     Cancelled {
         /// If `false`, it has had no effect.
@@ -64,6 +112,16 @@ pub enum TaskError {
     /// It has taken effect, but its result is too large or cannot be encoded.
     #[error("completed, but the result is lost: {0}")]
     ResultLost(String),
+}
+
+impl TaskError {
+    pub(super) const fn may_have_had_effect(&self) -> bool {
+        match self {
+            Self::Refused(_) => false,
+            Self::Cancelled { may_have_run } => *may_have_run,
+            Self::Exhausted(_) | Self::ResultLost(_) => true,
+        }
+    }
 }
 
 /// Whether and how a task has ended.
@@ -81,9 +139,15 @@ pub enum TaskState {
     Exhausted,
     /// See [`TaskError::Cancelled`].
     Cancelled,
+    /// Its process has ended during several of its attempts, so it waits for an operator.
+    Parked,
 }
 
 impl TaskState {
+    pub(super) const fn has_ended(self) -> bool {
+        !matches!(self, Self::Pending | Self::Parked)
+    }
+
     pub(super) const fn after<T>(result: &Result<T, TaskError>) -> Self {
         match result {
             Ok(_) | Err(TaskError::ResultLost(_)) => Self::Completed,
@@ -146,13 +210,21 @@ impl TaskKind {
 
 /// An error from one attempt of a task or of a step of a [saga](crate::saga).
 ///
-/// See `docs/protocols/durable.md#tasks`.
+/// See `docs/protocols/tasks.md`.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum StepError {
-    /// The step did not take effect and never will, for example because of insufficient funds.
+    /// This attempt has had no effect, and another is pointless.
+    ///
+    /// That ends the task or step only if no earlier attempt may have had an effect. Otherwise it
+    /// is retried, because the receiver may have answered without looking at the idempotency key,
+    /// as with HTTP's 401, or may still be working on that key, as with 409.
     #[error("step refused: {0}")]
     Refused(String),
+    /// The receiver has looked up the idempotency key, and no attempt with it has had or will have
+    /// an effect, for example because the card is declined. That ends the task or step.
+    #[error("step refused for its key: {0}")]
+    ConfirmedRefusal(String),
     /// The outcome is unknown, or the failure is transient. The step is retried.
     #[error("step outcome unknown: {0}")]
     Unknown(String),
@@ -174,6 +246,11 @@ impl StepError {
         Self::Refused(format!("{reason:#}"))
     }
 
+    /// Returns a [`ConfirmedRefusal`](Self::ConfirmedRefusal).
+    pub fn confirmed_refusal(reason: impl fmt::Display) -> Self {
+        Self::ConfirmedRefusal(format!("{reason:#}"))
+    }
+
     /// Returns an [`Unknown`](Self::Unknown) error, as in `call.await.map_err(StepError::unknown)`.
     pub fn unknown(error: impl fmt::Display) -> Self {
         Self::Unknown(format!("{error:#}"))
@@ -187,9 +264,23 @@ impl StepError {
 
     pub(super) fn text(&self) -> &str {
         match self {
-            Self::Refused(text) | Self::Unknown(text) | Self::RetryAfter { error: text, .. } => {
-                text
-            }
+            Self::Refused(text) | Self::ConfirmedRefusal(text) | Self::Unknown(text) => text,
+            Self::RetryAfter { error, .. } => error,
+        }
+    }
+
+    pub(crate) const fn is_refusal(&self) -> bool {
+        matches!(self, Self::Refused(_) | Self::ConfirmedRefusal(_))
+    }
+
+    /// Returns what this error means if an earlier attempt may have had an effect.
+    pub(crate) fn after_unknown_attempt(self) -> Self {
+        match self {
+            Self::Refused(reason) => Self::Unknown(format!(
+                "{reason}; an earlier attempt may have had an effect, so this is no refusal unless \
+                 it is a `StepError::confirmed_refusal`"
+            )),
+            error => error,
         }
     }
 
@@ -197,7 +288,7 @@ impl StepError {
     pub(crate) const fn requested_delay(&self) -> Duration {
         match self {
             Self::RetryAfter { delay, .. } => *delay,
-            Self::Refused(_) | Self::Unknown(_) => Duration::ZERO,
+            Self::Refused(_) | Self::ConfirmedRefusal(_) | Self::Unknown(_) => Duration::ZERO,
         }
     }
 }
@@ -233,7 +324,8 @@ impl From<Rejected> for StepError {
 }
 
 /// Follows the pipeline's classification: an error from a healthy service (`Success` or `Ignored`)
-/// is a refusal, and any other is retried.
+/// is [`Refused`](StepError::Refused), unless the pipeline has retried an attempt with an unknown
+/// outcome. Any other is retried.
 impl<E: fmt::Display> From<CallError<E>> for StepError {
     fn from(error: CallError<E>) -> Self {
         match error {

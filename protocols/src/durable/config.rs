@@ -143,9 +143,9 @@ impl DurableConfig {
     }
 
     /// Sets the most pending tasks of one entity, which keeps their names in memory. Beyond that, a
-    /// command that starts one is refused as overloaded. Default: 1,000.
+    /// call that starts one is refused as overloaded, and other commands wait. Default: 1,000.
     ///
-    /// See `docs/protocols/durable.md#tasks`.
+    /// See `docs/protocols/tasks.md`.
     pub const fn max_tasks(mut self, count: usize) -> Self {
         self.max_tasks = count;
         self
@@ -179,9 +179,9 @@ impl DurableConfig {
     /// Parked messages, and those behind them, count separately, and so do parked timers. Only at
     /// four times the limit do they stop the others.
     ///
-    /// A message whose handler sends further ones waits for room. If entities wait for each other
-    /// in a cycle, it is parked after about 10 minutes: raise the limit, and retry it. Waiting for
-    /// room that an outage has filled does not count toward that.
+    /// A message whose handler sends further ones waits for room, however long that takes. Only if
+    /// entities wait for each other in a cycle can it never fit. Then it fails, and is parked after
+    /// a few minutes: raise the limit, and retry it.
     pub const fn max_backlog(mut self, count: usize) -> Self {
         self.max_backlog = count;
         self

@@ -52,7 +52,7 @@ impl From<Refusal> for CommandError {
     fn from(refusal: Refusal) -> Self {
         match refusal {
             Refusal::Unavailable(text) => Self::Unavailable(text),
-            Refusal::Overloaded(text) | Refusal::Blocked(text) => Self::Overloaded(text),
+            Refusal::Overloaded(text) | Refusal::Backlogged(_, text) => Self::Overloaded(text),
             Refusal::Failed(text) => Self::Failed(text),
             Refusal::Conflict => Self::Conflict,
             Refusal::Outdated(_) => Self::Unavailable(refusal.text().to_owned()),

@@ -8,7 +8,7 @@ use super::wire::{Grant, Receipt, Refusal, Request, Updates};
 #[test]
 fn requests_match_their_fixture() {
     check(
-        "entity@1",
+        "entity@2",
         &[
             ("message", cbor!(Request, Debug)),
             ("command-reply", cbor!(Result<Bytes, Refusal>)),

@@ -30,7 +30,7 @@ mod workers;
 
 #[doc(hidden)]
 pub use attempt::{AttemptFuture, TaskKind};
-pub use attempt::{StepError, Task, TaskError, TaskState};
+pub use attempt::{StepError, Task, TaskError, TaskOutcome, TaskState};
 pub use client::calls::{Call, DurableEntities, EntityRef};
 pub use client::history::RecordedEvent;
 pub use client::parked::ParkedMessage;
@@ -69,6 +69,7 @@ pub(crate) use store::SHARD_BITS;
 pub(crate) use store::records::FORMAT;
 
 // What sagas and the check of a release build on.
+pub(crate) use attempt::MAX_UNCONFIRMED_REFUSALS;
 pub(crate) use capability::{Capability, is_variant_of};
 pub(crate) use client::calls::StepCall;
 pub(crate) use client::stored_work::{StoredWork, Visitor};
@@ -83,7 +84,7 @@ pub(crate) use store::records::{
     Address, Body, Destination, END, EntityKeys, MessageId, Position, Queued, SAGAS, ShardKey,
     StepOutcome, StepReply, decode, encode, last_number, successor,
 };
-pub(crate) use store::task_records::Callback;
+pub(crate) use store::task_records::{Callback, Source};
 pub(crate) use wire::{
     Message, Messages, Receipt, Refusal, Response, StepAction, StepId, TARGET, not_owned,
 };

@@ -9,8 +9,9 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
-use greenroom::codec::CodecError;
+use greenroom::codec::{self, CodecError, Stored};
 use greenroom_protocols_core::sharding::shard_of;
 
 use super::wire::{Messages, Receipt, Refusal};
@@ -65,6 +66,9 @@ impl<I, O> fmt::Debug for SagaName<I, O> {
 pub(crate) trait SagaRecipient: Any + Send + Sync {
     /// Returns the schema version of the inputs that this release encodes.
     fn input_version(&self) -> u32;
+
+    /// Converts the result of a saga to that version, unless it is the reply of an entity.
+    fn migrate_result(&self, record: Bytes) -> Result<Bytes, CodecError>;
 
     /// Delivers the timers of the saga `id`, or the starts that entities have committed for it.
     fn deliver<'a>(
@@ -129,4 +133,11 @@ pub(crate) const fn max_value_size(max_write_size: usize) -> usize {
 /// Returns the most bytes of the command that gets a saga's outcome. It fits beside two values.
 pub(super) const fn max_callback_size(max_write_size: usize) -> usize {
     max_write_size / 32
+}
+
+/// Returns whether `record` is `()` in any version. That cannot be misread, so it needs no
+/// migration.
+pub(crate) fn is_unit(record: &[u8]) -> bool {
+    let unit = Stored::parse(record).and_then(|stored| codec::encode(stored.version(), &()));
+    unit.is_ok_and(|unit| unit == record)
 }

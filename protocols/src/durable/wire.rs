@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::attempt::TaskError;
 use super::store::Owner;
-use super::store::records::{Body, CallId, Inbox, Position};
+use super::store::records::{Body, CallId, Inbox, MessageId, Position};
 use super::store::task_records::StoredTask;
 
 /// The timeout of a request, which is the same as for an ask.
@@ -41,6 +41,8 @@ pub(crate) enum Request {
     /// Is answered once the node with this session should report again.
     AwaitPermits(u64, Response<()>),
     Repair(Box<Repair>, Response<()>),
+    /// Is answered with whether the task is pending.
+    ControlTask(Box<TaskRequest>, Response<bool>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -116,6 +118,8 @@ pub(crate) struct Follow {
 pub(crate) struct ProjectionRequest {
     pub(crate) name: String,
     pub(crate) control: Control,
+    /// The time until the caller gives up, in milliseconds.
+    pub(crate) remaining: u64,
 }
 
 /// What a caller wants from a projection in one shard.
@@ -135,7 +139,7 @@ pub(crate) enum Control {
 }
 
 impl RemoteMessage for Request {
-    const NAME: &'static str = "greenroom/entity@1";
+    const NAME: &'static str = "greenroom/entity@2";
     const IS_LOSS_TOLERANT: bool = true;
 }
 
@@ -324,6 +328,20 @@ pub(crate) enum Resolution {
     Discard,
 }
 
+/// A request about the pending task with the ID `id`.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct TaskRequest {
+    pub(crate) id: MessageId,
+    pub(crate) action: TaskAction,
+}
+
+/// What an operator does with a task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum TaskAction {
+    Retry,
+    Cancel,
+}
+
 /// What an operator does with an entity.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) enum Repair {
@@ -347,9 +365,9 @@ pub(crate) enum Refusal {
     Failed(String),
     /// The request ID was used for another command, or the ID of a saga for another start.
     Conflict,
-    /// Like `Overloaded`, but the handler found no room because of an outage or a full disk.
-    /// Unlike other overload, that never parks a message.
-    Blocked(String),
+    /// Like `Overloaded`, for a handler that found no room for a message. The number counts the
+    /// full backlogs that wait for each other, beginning with this one.
+    Backlogged(u32, String),
     /// The attempt was [meant for](Identity::Call) an earlier owner than the one with this epoch,
     /// and had no effect.
     Outdated(u64),
@@ -374,7 +392,7 @@ impl Refusal {
     pub(crate) fn text(&self) -> &str {
         match self {
             Self::Unavailable(text) | Self::Failed(text) => text,
-            Self::Overloaded(text) | Self::Blocked(text) => text,
+            Self::Overloaded(text) | Self::Backlogged(_, text) => text,
             Self::Conflict => "the request ID was used for another command",
             Self::Outdated(_) => "the entity has moved",
         }

@@ -232,6 +232,8 @@ impl Inspector {
                     "greenroom_shard_buffer_full_total" => stats.buffer_full,
                     /// Shards that this node is handing off.
                     "greenroom_shards_moving" => stats.moving,
+                    /// 1 while timers, tasks and sagas are paused, and wait for an operator.
+                    "greenroom_shards_paused" => u64::from(sharding.pause_reason().is_some()),
                 };
                 info.add_samples("shards", name, samples);
             }

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use greenroom::codec::{self, CodecError};
+use greenroom::codec::{self, CodecError, Stored};
 use greenroom::panic::catch_panic;
 use greenroom_protocols_core::saga::{SagaPlan, StepGraph};
 use serde::Serialize;
@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 
 use super::config::{SagaConfig, StepConfig};
 use super::definition::{Definition, StepFn, StepHandlers, WaitFn};
-use super::input::{AnyInput, SagaInput};
+use super::input::{AnyInput, MigrateResult, SagaInput, migrate_value};
 use super::step_context::StepOutput;
 use crate::durable::Capability;
 
@@ -36,6 +36,7 @@ pub(crate) struct AnyDefinition {
     pub(crate) steps: Vec<StepHandlers<AnyInput>>,
     pub(super) decode: Box<DecodeFn>,
     pub(super) is_repeat: Box<CompareFn>,
+    pub(super) migrate_result: MigrateResult,
 }
 
 impl AnyDefinition {
@@ -87,11 +88,22 @@ impl AnyDefinition {
 
     /// Returns the result or the signal of `step` that is stored as `record`.
     pub(crate) fn output(&self, step: usize, record: Bytes) -> StepOutput {
-        let migrate_reply = self.steps[step].migrate_reply;
         StepOutput {
             record,
-            migrate_reply,
+            migrate_reply: self.steps[step].migrate_reply,
+            migrate_result: self.migrate_result,
         }
+    }
+
+    /// Converts the result or the signal of `step` to the version of this definition.
+    pub(crate) fn migrate(&self, step: usize, record: Bytes) -> Result<Bytes, CodecError> {
+        let migrate = |stored: Stored<'_>| (self.migrate_result)(&self.names[step], stored);
+        run_user_code(|| migrate_value(record, self.version, &migrate))
+    }
+
+    /// Converts the result of a saga, which is that of the last step.
+    pub(crate) fn migrate_saga_result(&self, record: Bytes) -> Result<Bytes, CodecError> {
+        self.migrate(self.steps.len() - 1, record)
     }
 
     pub(super) fn step_index(&self, name: &str) -> Option<usize> {
@@ -112,11 +124,18 @@ impl AnyDefinition {
         earlier: Option<&[u8]>,
         value: &[u8],
     ) -> Result<bool, CodecError> {
-        let check = self.steps[step].signal.as_ref();
-        let name = self.graph.name_of(step);
+        let Some(check) = &self.steps[step].signal else {
+            return Ok(false);
+        };
 
-        run_user_code(|| check.map_or(Ok(false), |check| check(earlier, value)))
-            .map_err(|error| error.in_record(format_args!("signal {name:?}")))
+        let migrate = |record| self.migrate(step, Bytes::copy_from_slice(record));
+        let check = || {
+            let earlier = earlier.map(migrate).transpose()?;
+            check(earlier.as_deref(), &migrate(value)?)
+        };
+
+        let name = self.graph.name_of(step);
+        run_user_code(check).map_err(|error| error.in_record(format_args!("signal {name:?}")))
     }
 }
 
@@ -157,6 +176,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Definition<I> {
             step_configs: self.step_configs,
             version,
             steps,
+            migrate_result: self.parts.migrate_result,
             decode: Box::new(move |saga, record| SagaInput::decode(saga, record, version, migrate)),
             is_repeat: Box::new(move |stored, input| {
                 codec::is_repeat(stored, input, &|record| {

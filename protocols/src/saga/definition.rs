@@ -26,7 +26,7 @@ use serde::de::DeserializeOwned;
 
 use super::StepError;
 use super::config::{SagaConfig, StepConfig};
-use super::input::MigrateFn;
+use super::input::{MigrateFn, MigrateResult};
 use super::step_context::StepContext;
 use crate::durable::MigrateReply;
 
@@ -79,7 +79,7 @@ pub(crate) struct StepHandlers<I: ?Sized> {
 pub struct SagaSignal<T> {
     name: &'static str,
     pub(super) stored_name: &'static str,
-    decode: Option<MigrateFn<T>>,
+    value: PhantomData<fn() -> T>,
 }
 
 impl<T> SagaSignal<T> {
@@ -90,7 +90,7 @@ impl<T> SagaSignal<T> {
         Self {
             name,
             stored_name: name,
-            decode: None,
+            value: PhantomData,
         }
     }
 
@@ -102,39 +102,10 @@ impl<T> SagaSignal<T> {
         self
     }
 
-    /// Sets the migration hook. `decode` receives each value with the
-    /// [version](SagaDefinitionBuilder::version) that its sender had. Default: a value of any
-    /// version is decoded as `T`.
-    ///
-    /// ```
-    /// use greenroom::saga::SagaSignal;
-    ///
-    /// /// The amount in cents. It was in euros.
-    /// const PAID: SagaSignal<u64> =
-    ///     SagaSignal::new("paid").decode_with(|stored| match stored.version() {
-    ///         1 => Ok(100 * stored.decode::<u64>()?),
-    ///         _ => stored.decode(),
-    ///     });
-    /// ```
-    #[must_use]
-    pub const fn decode_with(mut self, decode: fn(Stored<'_>) -> Result<T, CodecError>) -> Self {
-        self.decode = Some(decode);
-        self
-    }
-
     /// Returns the name of the signal.
     #[must_use]
     pub const fn name(self) -> &'static str {
         self.name
-    }
-}
-
-impl<T: Serialize + DeserializeOwned> SagaSignal<T> {
-    pub(super) fn decode(self, value: Stored<'_>) -> Result<T, CodecError> {
-        match self.decode {
-            Some(decode) => decode(value),
-            None => value.decode(),
-        }
     }
 }
 
@@ -162,6 +133,7 @@ pub(super) struct Parts<I> {
     pub(super) config: SagaConfig,
     pub(super) version: u32,
     pub(super) migrate: MigrateFn<I>,
+    pub(super) migrate_result: MigrateResult,
     pub(super) steps: Vec<StepHandlers<I>>,
     step_configs: BTreeMap<String, StepConfig>,
     /// By step.
@@ -188,6 +160,10 @@ pub struct SagaDefinitionBuilder<I, O = ()> {
 }
 
 impl<I: ?Sized> StepHandlers<I> {
+    pub(super) const fn is_on_entity(&self) -> bool {
+        self.migrate_reply.is_some()
+    }
+
     pub(super) fn unsupported() -> Self {
         Self {
             execute: unsupported_step_fn(),
@@ -210,17 +186,11 @@ impl<I> StepHandlers<I> {
         }
     }
 
-    fn waiting_for<T: Serialize + DeserializeOwned + 'static>(
-        signal: SagaSignal<T>,
-        timeout: impl WaitTime<I>,
-    ) -> Self {
+    fn waiting_for<T: Serialize + DeserializeOwned + 'static>(timeout: impl WaitTime<I>) -> Self {
         Self {
-            signal: Some(signal_fn(signal)),
+            signal: Some(signal_fn::<T>()),
             #[cfg(feature = "testkit")]
-            value_type: Some(StoredType {
-                read: Arc::new(move |record| signal.decode(Stored::parse(record)?).map(drop)),
-                ..StoredType::of::<T>()
-            }),
+            value_type: Some(StoredType::of::<T>()),
             ..Self::waiting(timeout)
         }
     }
@@ -251,8 +221,8 @@ impl<I: Send + Sync + 'static> StepHandlers<I> {
     }
 }
 
-fn signal_fn<T: Serialize + DeserializeOwned + 'static>(signal: SagaSignal<T>) -> SignalFn {
-    let decode = move |record: &[u8]| signal.decode(Stored::parse(record)?);
+fn signal_fn<T: Serialize + DeserializeOwned + 'static>() -> SignalFn {
+    let decode = |record: &[u8]| Stored::parse(record)?.decode::<T>();
     Box::new(move |earlier, value| match earlier {
         Some(earlier) => codec::is_repeat(earlier, value, &decode),
         None => decode(value).map(|_| false),
@@ -309,6 +279,7 @@ impl<I: Send + Sync + 'static> SagaDefinition<I> {
                 config: SagaConfig::default(),
                 version: 1,
                 migrate: |stored| stored.unsupported(),
+                migrate_result: |_, stored| stored.unsupported(),
                 steps: Vec::new(),
                 step_configs: BTreeMap::new(),
                 stored_names: Vec::new(),
@@ -338,9 +309,11 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     /// Sets the schema version of the input, the signals and the results, and the hook that
     /// converts inputs of other versions. Default: 1, with no migration.
     ///
-    /// Raise the version for an [incompatible change](codec). The other values have hooks of their
-    /// own. A definition that is used as a [`subsaga`](Self::subsaga) has the version of the
-    /// enclosing definition. See `docs/protocols/saga.md#changing-inputs-and-results`.
+    /// Raise the version for an [incompatible change](codec). The other values are converted by
+    /// [`migrate_results`](Self::migrate_results). A definition that is used as a
+    /// [`subsaga`](Self::subsaga) has the version and the hooks of the enclosing definition.
+    ///
+    /// See `docs/protocols/saga.md#changing-inputs-and-results`.
     pub fn version(
         mut self,
         version: u32,
@@ -348,6 +321,38 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     ) -> Self {
         self.parts.version = version;
         self.parts.migrate = migrate;
+        self
+    }
+
+    /// Sets the hook that converts the result or the signal of a step from another
+    /// [version](Self::version). It gets the name of the step, which for the result of the saga is
+    /// the last one. It returns a record from [`codec::encode`], or `None` if the values of that
+    /// step have not changed. Default: reading a value of another version is an error.
+    ///
+    /// It is not called for `()`, nor for the reply of an entity, which has
+    /// [its own hook](crate::durable::DurableEntity::migrate_reply).
+    ///
+    /// ```
+    /// use greenroom::codec;
+    /// use greenroom::saga::SagaDefinition;
+    ///
+    /// let refund = SagaDefinition::<u32>::builder("refund")
+    ///     .version(2, |input| input.decode())
+    ///     .migrate_results(|step, result| match (result.version(), step) {
+    ///         // It was in euros.
+    ///         (1, "pay") => codec::encode(2, &(100 * result.decode::<u64>()?)).map(Some),
+    ///         (1, _) => Ok(None),
+    ///         _ => result.unsupported(),
+    ///     })
+    ///     .retriable("pay", [], async |_| Ok(500_u64));
+    /// # refund.build().unwrap();
+    /// ```
+    #[expect(clippy::type_complexity, reason = "an alias would hide the signature")]
+    pub fn migrate_results(
+        mut self,
+        migrate: fn(&str, Stored<'_>) -> Result<Option<Vec<u8>>, CodecError>,
+    ) -> Self {
+        self.parts.migrate_result = migrate;
         self
     }
 
@@ -487,7 +492,7 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
         dependencies: impl IntoIterator<Item = &'a str>,
         timeout: impl WaitTime<I>,
     ) -> SagaDefinitionBuilder<I, T> {
-        let handlers = StepHandlers::waiting_for(signal, timeout);
+        let handlers = StepHandlers::waiting_for::<T>(timeout);
         self.add_step(signal.name, StepKind::Signal, dependencies, handlers)
             .stored_as(signal.stored_name)
     }
@@ -500,7 +505,7 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
         dependencies: impl IntoIterator<Item = &'a str>,
         timeout: impl WaitTime<I>,
     ) -> SagaDefinitionBuilder<I> {
-        let handlers = StepHandlers::waiting_for(signal, timeout);
+        let handlers = StepHandlers::waiting_for::<T>(timeout);
         self.add_step(
             signal.name,
             StepKind::OptionalSignal,

@@ -7,6 +7,7 @@
 //! the handler's commit, and each request returns the outcome that the step then has.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -14,14 +15,18 @@ use greenroom::panic::catch_panic;
 use greenroom_protocols_core::saga::StepKind;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::time::{sleep, timeout};
 
 use super::StepError;
 use super::definition::{SagaDefinitionBuilder, StepFn, StepHandlers};
-use super::step_context::StepContext;
+use super::step_context::{StepContext, attempt_timed_out};
 use crate::durable::{
     Call, CommandError, DurableEntities, DurableEntity, EntityRef, StepAction, StepCall,
     StepOutcome, StepReply, migrate_reply,
 };
+
+/// The delay before a request is repeated that its entity had no room for.
+const OVERLOAD_DELAY: Duration = Duration::from_millis(500);
 
 type EntityFn<I, E> = Arc<dyn Fn(&StepContext<I>) -> EntityRef<E> + Send + Sync>;
 
@@ -170,7 +175,7 @@ fn handler<I: Send + Sync + 'static>(call: CallFn<I>, action: StepAction) -> Ste
         // The closures run inside the future, so that a panic is caught by the task that runs it.
         async move {
             let (call, error) = call(&step);
-            execute(call, action, error).await
+            execute(call, action, error, step.attempt_timeout).await
         }
         .boxed()
     })
@@ -180,12 +185,14 @@ async fn execute(
     call: StepCall,
     action: StepAction,
     error: Option<StepError>,
+    limit: Duration,
 ) -> Result<Bytes, StepError> {
     let (action, reason) = match (action, error) {
         // An earlier attempt may have taken effect, so only the entity can confirm a refusal.
-        (StepAction::Execute | StepAction::Resolve, Some(StepError::Refused(reason))) => {
-            (StepAction::Resolve, Some(reason))
-        }
+        (
+            StepAction::Execute | StepAction::Resolve,
+            Some(StepError::Refused(reason) | StepError::ConfirmedRefusal(reason)),
+        ) => (StepAction::Resolve, Some(reason)),
         (StepAction::Resolve, _) | (_, None) => (action, None),
         (_, Some(error)) => return Err(error),
     };
@@ -195,7 +202,7 @@ async fn execute(
         .map(|(name, _)| name.to_owned())
         .unwrap_or_default();
     let command = call.command();
-    match call.send(action).await? {
+    match send(call, action, limit).await? {
         StepOutcome::Done(reply) => {
             let reply = StepReply {
                 entity_type,
@@ -204,10 +211,12 @@ async fn execute(
             };
             Ok(reply.encode())
         }
-        StepOutcome::Refused(reason) => Err(StepError::Refused(reason)),
+        StepOutcome::Refused(reason) => Err(StepError::ConfirmedRefusal(reason)),
         StepOutcome::Cancelled => {
             let default = "the step was given up before it reached its entity";
-            Err(StepError::refused(reason.as_deref().unwrap_or(default)))
+            Err(StepError::confirmed_refusal(
+                reason.as_deref().unwrap_or(default),
+            ))
         }
     }
 }
@@ -217,22 +226,42 @@ fn compensation<I: Send + Sync + 'static>(call: CallFn<I>) -> StepFn<I, ()> {
         let call = Arc::clone(&call);
         async move {
             let (call, error) = call(&step);
-            compensate(call, error).await
+            compensate(call, error, step.attempt_timeout).await
         }
         .boxed()
     })
 }
 
-async fn compensate(call: StepCall, error: Option<StepError>) -> Result<(), StepError> {
+async fn compensate(
+    call: StepCall,
+    error: Option<StepError>,
+    limit: Duration,
+) -> Result<(), StepError> {
     // A step that has not taken effect needs no command to undo it.
     let action = match error {
         Some(_) => StepAction::Resolve,
         None => StepAction::Compensate,
     };
 
-    let outcome = call.send(action).await?;
+    let outcome = send(call, action, limit).await?;
     match (outcome, error) {
         (StepOutcome::Done(_), Some(error)) => Err(error),
         _ => Ok(()),
+    }
+}
+
+/// Sends `call` until its entity has room for it. Each request has the time `limit`, but waiting
+/// for room uses up neither that nor an attempt of the step.
+async fn send(
+    call: StepCall,
+    action: StepAction,
+    limit: Duration,
+) -> Result<StepOutcome, StepError> {
+    loop {
+        match timeout(limit, call.clone().send(action)).await {
+            Ok(Err(CommandError::Overloaded(_))) => sleep(OVERLOAD_DELAY).await,
+            Ok(outcome) => return Ok(outcome?),
+            Err(_) => return Err(attempt_timed_out(limit)),
+        }
     }
 }

@@ -24,7 +24,7 @@ use super::definition::{SagaDefinition, SagaSignal};
 use super::error::{Aborted, SagaError};
 use super::hosted::{Action, Answer, SagaClient, SagaHost, SagaResult};
 use super::info::SagasInfo;
-use super::input::MigrateFn;
+use super::input::migrate_value;
 use super::status::{ActiveSaga, HistoryEvent, SagaState};
 use crate::durable::EntityRuntime;
 use crate::durable::sagas::{PARTITIONS, check_id, check_size, partition_of};
@@ -52,9 +52,12 @@ pub struct Sagas<I, O = ()> {
     shared: Arc<Shared>,
     /// The schema version with which inputs and signals are encoded.
     version: u32,
-    decode_result: Option<MigrateFn<O>>,
-    input: PhantomData<fn(I)>,
+    migrate_result: Arc<MigrateRecord>,
+    types: PhantomData<fn(I) -> O>,
 }
+
+/// Converts the record of a saga's result to the version of a handle.
+type MigrateRecord = dyn Fn(Bytes) -> Result<Bytes, CodecError> + Send + Sync;
 
 /// A handle to [`Sagas`] of any type. It can do everything except start one or decode its result.
 pub type AnySagas = Sagas<Infallible, Infallible>;
@@ -112,7 +115,7 @@ where
     ) -> Result<Result<O, Aborted>, SagaError> {
         let input = self.encode("the input of a saga", &input)?;
         let result = self.shared.run(&id.into(), input).await?;
-        decode_result(&self.shared.client, result, self.decode_result)
+        decode_result(&self.shared.client, result, &*self.migrate_result)
     }
 }
 
@@ -130,7 +133,7 @@ impl<I, O: Serialize + DeserializeOwned> Sagas<I, O> {
     /// Cancel safe: it has no side effects.
     pub async fn result(&self, id: impl Into<String>) -> Result<Result<O, Aborted>, SagaError> {
         let result = self.shared.result(&id.into()).await?;
-        decode_result(&self.shared.client, result, self.decode_result)
+        decode_result(&self.shared.client, result, &*self.migrate_result)
     }
 }
 
@@ -144,9 +147,9 @@ const fn outcome_of(result: &SagaResult) -> SagaOutcome {
 fn decode_result<O: Serialize + DeserializeOwned>(
     client: &SagaClient,
     result: SagaResult,
-    hook: Option<MigrateFn<O>>,
+    migrate: &MigrateRecord,
 ) -> Result<Result<O, Aborted>, SagaError> {
-    let decode = |record: &[u8]| hook.unwrap_or(|stored| stored.decode())(Stored::parse(record)?);
+    let decode = |record: &[u8]| Stored::parse(record)?.decode();
 
     let value = match result {
         Err(aborted) => return Ok(Err(aborted)),
@@ -159,31 +162,29 @@ fn decode_result<O: Serialize + DeserializeOwned>(
         }
         Ok(record) => client
             .runtime
-            .value_of(record)
+            .read_result(record, migrate)
             .and_then(|value| decode(&value)),
     };
     value.map(Ok).map_err(SagaError::Result)
 }
 
 impl<I, O> Sagas<I, O> {
-    /// Sets the [version](super::SagaDefinitionBuilder::version) that the inputs and signals of a
-    /// `Cluster::saga_client` have. Default: 1.
+    /// Sets the [version](super::SagaDefinitionBuilder::version) that the inputs, signals and
+    /// results of a client have, and the hook that converts results of other versions. Default: 1,
+    /// with no migration. A handle of a node that runs the sagas has those of its definition.
+    ///
+    /// The hook is not called for `()`, nor for the reply of an entity. That has
+    /// [its own hook](crate::durable::DurableEntity::migrate_reply), so this node must host its
+    /// type or have a client of it.
     #[must_use]
-    pub const fn version(mut self, version: u32) -> Self {
-        self.version = version;
-        self
-    }
+    pub fn version(mut self, version: u32, migrate: fn(Stored<'_>) -> Result<O, CodecError>) -> Self
+    where
+        O: Serialize + DeserializeOwned + 'static,
+    {
+        let migrate = move |stored: Stored<'_>| codec::encode(version, &migrate(stored)?).map(Some);
 
-    /// Sets the migration hook for results. `decode` receives each one with the
-    /// [version](super::SagaDefinitionBuilder::version) of the definition that stored it. The reply
-    /// of an entity has the version of its replies instead, after their migration if this node has
-    /// started the entity type. Default: a result of any version is decoded as `O`.
-    #[must_use]
-    pub const fn decode_results_with(
-        mut self,
-        decode: fn(Stored<'_>) -> Result<O, CodecError>,
-    ) -> Self {
-        self.decode_result = Some(decode);
+        self.version = version;
+        self.migrate_result = Arc::new(move |record| migrate_value(record, version, &migrate));
         self
     }
 
@@ -422,8 +423,8 @@ impl<I, O> Sagas<I, O> {
         Sagas {
             shared: Arc::clone(&self.shared),
             version: self.version,
-            decode_result: None,
-            input: PhantomData,
+            migrate_result: Arc::clone(&self.migrate_result),
+            types: PhantomData,
         }
     }
 
@@ -483,10 +484,15 @@ impl<I, O> SagasExt<I, O> for Sagas<I, O> {
     where
         I: Serialize + DeserializeOwned + Send + Sync + 'static,
     {
-        let sagas = Self::client(runtime, name).version(definition.inner.parts.version);
+        let definitions = definition.inner.into_all_versions();
+        let current = Arc::clone(&definitions[0]);
+        let sagas = Self {
+            version: current.version,
+            migrate_result: Arc::new(move |record| current.migrate_saga_result(record)),
+            ..Self::client(runtime, name)
+        };
 
         let starter = Arc::clone(&sagas.shared);
-        let definitions = definition.inner.into_all_versions();
         let start = Box::new(move |id, action| Shared::start(Arc::clone(&starter), id, action));
         SagaHost::start(runtime, name, definitions, start).await?;
         Ok(sagas)
@@ -505,8 +511,10 @@ impl<I, O> SagasExt<I, O> for Sagas<I, O> {
                 timeout: Mutex::new(DEFAULT_TIMEOUT),
             }),
             version: 1,
-            decode_result: None,
-            input: PhantomData,
+            migrate_result: Arc::new(|record| {
+                migrate_value(record, 1, &|stored| stored.unsupported())
+            }),
+            types: PhantomData,
         }
     }
 
@@ -783,10 +791,7 @@ impl Statistics for AnySagas {
 
 impl<I, O> Clone for Sagas<I, O> {
     fn clone(&self) -> Self {
-        Self {
-            decode_result: self.decode_result,
-            ..self.cast()
-        }
+        self.cast()
     }
 }
 

@@ -1,4 +1,4 @@
-//! Decoding of saga inputs.
+//! Decoding of the inputs and results of sagas.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -8,8 +8,31 @@ use greenroom::codec::{self, CodecError, Stored};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::durable::sagas::is_unit;
+
 /// A hook that converts a stored saga input of another schema version to the current type.
 pub(super) type MigrateFn<I> = fn(Stored<'_>) -> Result<I, CodecError>;
+
+/// The converted record, or `None` if the stored one is still valid.
+type Migrated = Result<Option<Vec<u8>>, CodecError>;
+
+/// See [`SagaDefinitionBuilder::migrate_results`](super::SagaDefinitionBuilder::migrate_results).
+pub(super) type MigrateResult = fn(&str, Stored<'_>) -> Migrated;
+
+/// Converts the `record` of a result or a signal to `version`.
+pub(super) fn migrate_value(
+    record: Bytes,
+    version: u32,
+    migrate: &dyn Fn(Stored<'_>) -> Migrated,
+) -> Result<Bytes, CodecError> {
+    let stored = Stored::parse(&record)?;
+    if stored.version() == version || is_unit(&record) {
+        return Ok(record);
+    }
+
+    let migrated = migrate(stored)?;
+    Ok(migrated.map_or(record, Bytes::from))
+}
 
 /// A saga input of any type.
 pub(crate) type AnyInput = dyn Any + Send + Sync;

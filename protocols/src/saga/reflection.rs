@@ -1,11 +1,15 @@
 //! [`StoredDefinition`]: a saga definition as the schema test sees it (feature `testkit`).
 
+use std::sync::Arc;
+
+use bytes::Bytes;
 use greenroom::codec::reflection::StoredType;
 use greenroom_protocols_core::saga::StepGraph;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::definition::{Definition, SagaDefinition};
+use super::input::{MigrateResult, migrate_value};
 
 /// What stored sagas depend on in one version of a definition.
 #[derive(Debug)]
@@ -50,15 +54,36 @@ impl<I: Serialize + DeserializeOwned + 'static, O> SagaDefinitionExt for SagaDef
 impl<I: Serialize + DeserializeOwned + 'static> Definition<I> {
     fn add_stored(&self, all: &mut Vec<StoredDefinition>) {
         let input = StoredType::versioned(self.parts.version, self.parts.migrate);
-        all.push(describe(&self.graph, input, &|index| {
+        let mut stored = describe(&self.graph, input, &|index| {
             let step = &self.parts.steps[index];
             (step.value_type.as_ref(), step.migrate_reply.is_some())
-        }));
+        });
+
+        for (step, name) in stored.steps.iter_mut().zip(self.declared.steps()) {
+            if let Some(value_type) = &mut step.value_type {
+                add_migration(value_type, name, self.parts.migrate_result);
+            }
+        }
+        all.push(stored);
 
         for previous in &self.previous_versions {
             previous.add_stored(all);
         }
     }
+}
+
+/// Makes `value_type` read the values of the step `name` as a running saga does.
+fn add_migration(value_type: &mut StoredType, name: &str, migrate: MigrateResult) {
+    let read = Arc::clone(&value_type.read);
+    let version = value_type.version;
+    let name = name.to_owned();
+
+    value_type.read = Arc::new(move |record| {
+        let record = Bytes::copy_from_slice(record);
+        read(&migrate_value(record, version, &|stored| {
+            migrate(&name, stored)
+        })?)
+    });
 }
 
 /// `handlers` returns the value type of a step, and whether the step is on an entity.

@@ -98,6 +98,7 @@ impl StandIn {
             step_configs,
             version: known[0].version,
             steps,
+            migrate_result: known[0].migrate_result,
             decode: Box::new(move |_, _| Err(unused())),
             is_repeat: Box::new(move |_, _| Err(unused())),
         });

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom::codec::{CodecError, Stored};
@@ -12,7 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::definition::SagaSignal;
-use super::input::AnyInput;
+use super::input::{AnyInput, MigrateResult, migrate_value};
 use crate::durable::{MigrateReply, StepError, StepId, StepReply};
 
 /// The argument of a step handler. It provides the saga's input, the step's idempotency key and the
@@ -22,6 +23,8 @@ pub struct StepContext<I: ?Sized> {
     input: Arc<I>,
     pub(super) key: Arc<IdempotencyKey>,
     outputs: Outputs,
+    /// In a compensation, the steps that may have had an effect, but have no output.
+    pub(super) unknown_steps: Vec<String>,
     /// The prefix that qualifies step names when this step belongs to a subsaga (a saga nested in
     /// another). Empty otherwise.
     prefix: String,
@@ -30,6 +33,8 @@ pub struct StepContext<I: ?Sized> {
     pub(super) version: u32,
     /// What an entity knows the step by. A choreography has none.
     pub(super) step: Option<StepId>,
+    /// Only a step on an entity enforces it by itself.
+    pub(super) attempt_timeout: Duration,
 }
 
 /// The encoded results and signals of a saga, by the name of their step.
@@ -42,17 +47,22 @@ pub(crate) struct StepOutput {
     pub(crate) record: Bytes,
     /// Set if `record` is a [`StepReply`].
     pub(super) migrate_reply: Option<MigrateReply>,
+    pub(super) migrate_result: MigrateResult,
 }
 
 impl StepOutput {
-    /// Returns the record of the value. A reply has the current version of its entity type.
-    fn migrated(&self) -> Result<Bytes, CodecError> {
+    /// Returns the record of the value of `step` in `version`. A reply has the current version of
+    /// its entity type instead.
+    fn migrated(&self, step: &str, version: u32) -> Result<Bytes, CodecError> {
         match StepReply::decode(&self.record)?.zip(self.migrate_reply) {
-            Some((step, migrate)) => migrate(&step.command, step.reply),
+            Some((stored, migrate)) => migrate(&stored.command, stored.reply),
             None if self.record.is_empty() => Err(CodecError::new(
                 "the step completed, but its result could not be stored",
             )),
-            None => Ok(self.record.clone()),
+            None => {
+                let migrate = |stored: Stored<'_>| (self.migrate_result)(step, stored);
+                migrate_value(self.record.clone(), version, &migrate)
+            }
         }
     }
 }
@@ -64,10 +74,16 @@ pub(crate) type StepWrites = Arc<Mutex<Vec<(u8, u64, Vec<u8>)>>>;
 /// for saga state.
 const FIRST_USER_KEYSPACE: u8 = 16;
 
+pub(super) fn attempt_timed_out(limit: Duration) -> StepError {
+    StepError::Unknown(format!(
+        "the attempt exceeded `attempt_timeout` ({limit:?})"
+    ))
+}
+
 impl From<ReceiverError> for StepError {
     fn from(error: ReceiverError) -> Self {
         match error {
-            ReceiverError::Refused(reason) => Self::Refused(reason),
+            ReceiverError::Refused(reason) => Self::ConfirmedRefusal(reason),
             _ => Self::Unknown(error.to_string()),
         }
     }
@@ -88,10 +104,12 @@ impl StepContext<AnyInput> {
             input,
             key,
             outputs,
+            unknown_steps: Vec::new(),
             prefix: String::new(),
             writes,
             version,
             step,
+            attempt_timeout: Duration::MAX,
         }
     }
 
@@ -102,10 +120,12 @@ impl StepContext<AnyInput> {
             input: input.expect("all versions of a definition have the same input type"),
             key: self.key,
             outputs: self.outputs,
+            unknown_steps: self.unknown_steps,
             prefix: self.prefix,
             writes: self.writes,
             version: self.version,
             step: self.step,
+            attempt_timeout: self.attempt_timeout,
         }
     }
 }
@@ -119,10 +139,12 @@ impl<I> StepContext<I> {
             input: Arc::new(input),
             key: self.key,
             outputs: self.outputs,
+            unknown_steps: self.unknown_steps,
             prefix: format!("{}{subsaga}/", self.prefix),
             writes: self.writes,
             version: self.version,
             step: self.step,
+            attempt_timeout: self.attempt_timeout,
         }
     }
 
@@ -174,22 +196,42 @@ impl<I> StepContext<I> {
         self.writes.lock().push((keyspace, index, record));
     }
 
-    /// Returns the result of `step`, or `None` if there is no such step or it has not completed.
+    /// Returns the result of `step`, or `None` if there is no such step or it has had no effect so
+    /// far.
     ///
-    /// A result of any [version](super::SagaDefinitionBuilder::version) is decoded as `R`. If the
-    /// meaning of the result has changed, use [`output_of_with`](Self::output_of_with). The reply
-    /// of an entity needs none: it passes through
-    /// [`migrate_reply`](crate::durable::DurableEntity::migrate_reply).
+    /// A result of another version passes through
+    /// [`migrate_results`](super::SagaDefinitionBuilder::migrate_results), and the reply of an
+    /// entity through [`migrate_reply`](crate::durable::DurableEntity::migrate_reply).
     ///
     /// # Errors
     ///
-    /// Fails if the result does not match `R`, or could not be stored. Return the error with `?`: a
-    /// compensation is then retried, and finally reported as stuck.
+    /// Fails if the result does not match `R`, cannot be migrated, or could not be stored. In a
+    /// compensation, it also fails if `step` may have had an effect, but its result has never
+    /// arrived. Return the error with `?`: a compensation is then retried, and finally reported as
+    /// stuck.
     pub fn output_of<R: Serialize + DeserializeOwned>(
         &self,
         step: &str,
     ) -> Result<Option<R>, CodecError> {
-        self.output_of_with(step, |stored| stored.decode())
+        let step = format!("{}{step}", self.prefix);
+        let decode = |output: &StepOutput| {
+            let record = output.migrated(&step, self.version)?;
+            Stored::parse(&record)?.decode()
+        };
+
+        let result = match self.outputs.get(&step) {
+            Some(output) => decode(output).map(Some),
+            None if self.unknown_steps.contains(&step) => Err(CodecError::new(
+                "the step may have had an effect, but its result has never arrived; undo it by its \
+                 idempotency key",
+            )),
+            None => Ok(None),
+        };
+
+        result.map_err(|error| {
+            tracing::error!(key = %self.key, step, %error, "cannot read the result of a saga step");
+            error.in_record(format_args!("result of step {step:?}"))
+        })
     }
 
     /// Returns the value of `signal`, or `None` if it has not arrived.
@@ -201,29 +243,7 @@ impl<I> StepContext<I> {
         &self,
         signal: SagaSignal<T>,
     ) -> Result<Option<T>, CodecError> {
-        self.output_of_with(signal.name(), |value| signal.decode(value))
-    }
-
-    /// Like [`output_of`](Self::output_of), with a migration hook. `decode` receives the result and
-    /// the [version](super::SagaDefinitionBuilder::version) of the definition that stored it. The
-    /// reply of an entity has the current version of its replies instead.
-    ///
-    /// # Errors
-    ///
-    /// Fails if `decode` does, or if the result could not be stored.
-    pub fn output_of_with<R>(
-        &self,
-        step: &str,
-        decode: impl FnOnce(Stored<'_>) -> Result<R, CodecError>,
-    ) -> Result<Option<R>, CodecError> {
-        let step = format!("{}{step}", self.prefix);
-        let output = self.outputs.get(&step);
-        let output = output.map(|output| decode(Stored::parse(&output.migrated()?)?));
-
-        output.transpose().map_err(|error| {
-            tracing::error!(key = %self.key, step, %error, "cannot read the result of a saga step");
-            error.in_record(format_args!("result of step {step:?}"))
-        })
+        self.output_of(signal.name())
     }
 }
 

@@ -13,7 +13,7 @@ use greenroom::prelude::*;
 use greenroom::remote::{Node, RemoteMessage};
 use greenroom::supervision::RestartType;
 use greenroom_protocols_core::sharding::{
-    Input, LeaseGrant, LeaseRenewal, Output, ShardCoordinator, ShardMap, ShardMapCommand,
+    Input, LeaseGrant, LeaseRenewal, Output, Pause, ShardCoordinator, ShardMap, ShardMapCommand,
     ShardMapError,
 };
 use greenroom_protocols_core::{ConfigExt, Health};
@@ -74,7 +74,8 @@ struct CoordinatorHost {
 
 enum CoordinatorMsg {
     RenewLease(RenewLease),
-    ProposeFailed(CoordinatorError),
+    PauseChanged(Pause),
+    LogFailed(CoordinatorError),
 }
 
 /// An error that prevents the leader from running the shard coordinator.
@@ -250,6 +251,29 @@ impl CoordinatorHost {
         }
     }
 
+    /// Sends a message once the pause in the log differs from `known`.
+    fn follow_pause(&self, known: Option<Pause>, ctx: &mut Context<Driver<Self>>) -> ActorResult {
+        let log = self.log.clone();
+        let follow = async move {
+            loop {
+                let changed = log.changed();
+                let pause = log.read_local(ShardMap::pause).await?;
+                if Some(pause) != known {
+                    return Ok(pause);
+                }
+                changed.await;
+            }
+        };
+
+        ctx.pipe_until_stop(follow, |result| {
+            DriverMsg::Host(match result.unwrap_or(Err(ProposeError::Unknown)) {
+                Ok(pause) => CoordinatorMsg::PauseChanged(pause),
+                Err(error) => CoordinatorMsg::LogFailed(error.into()),
+            })
+        })?;
+        Ok(())
+    }
+
     /// Proposes `command`, and passes `committed` to the state machine once it has been applied.
     fn propose(
         &self,
@@ -271,10 +295,8 @@ impl CoordinatorHost {
             propose,
             |result: Result<Result<u64, CoordinatorError>, Failure>| match result {
                 Ok(Ok(_)) => DriverMsg::Input(committed),
-                Ok(Err(error)) => DriverMsg::Host(CoordinatorMsg::ProposeFailed(error)),
-                Err(_) => {
-                    DriverMsg::Host(CoordinatorMsg::ProposeFailed(ProposeError::Unknown.into()))
-                }
+                Ok(Err(error)) => DriverMsg::Host(CoordinatorMsg::LogFailed(error)),
+                Err(_) => DriverMsg::Host(CoordinatorMsg::LogFailed(ProposeError::Unknown.into())),
             },
         )?;
 
@@ -291,6 +313,7 @@ impl Host for CoordinatorHost {
         ctx.system().tolerate_loss::<DriverMsg<Self>>();
         let inbox: ActorRef<RenewLease> =
             ctx.adapt(|request| DriverMsg::Host(CoordinatorMsg::RenewLease(request)))?;
+        self.follow_pause(None, ctx)?;
 
         // This also runs if the start was cancelled, which has dropped the `Registration`.
         let reports = self.routing.reports.lock();
@@ -307,7 +330,7 @@ impl Host for CoordinatorHost {
         &mut self,
         message: CoordinatorMsg,
         coordinator: &ShardCoordinator<MemberId>,
-        _: &mut Context<Driver<Self>>,
+        ctx: &mut Context<Driver<Self>>,
     ) -> Result<Option<Input<MemberId>>, Failure> {
         match message {
             CoordinatorMsg::RenewLease(request) => {
@@ -340,9 +363,13 @@ impl Host for CoordinatorHost {
                 self.pending_grants.insert(member.clone(), request.reply);
                 Ok(Some(Input::RenewLease(member, renewal)))
             }
-            // The command may or may not be committed. Fail, so that the coordinator restarts
+            CoordinatorMsg::PauseChanged(pause) => {
+                self.follow_pause(Some(pause), ctx)?;
+                Ok(Some(Input::PauseChanged(pause)))
+            }
+            // A command may or may not be committed. Fail, so that the coordinator restarts
             // from the shard map in the log.
-            CoordinatorMsg::ProposeFailed(error) => Err(error.into()),
+            CoordinatorMsg::LogFailed(error) => Err(error.into()),
         }
     }
 
@@ -412,7 +439,7 @@ mod tests {
         let (actor, _registration) = host.spawn(&system).await.unwrap();
 
         let logs = Logs::capture(Filter::Target("dead_letters"));
-        let message = CoordinatorMsg::ProposeFailed(ProposeError::Stopped.into());
+        let message = CoordinatorMsg::LogFailed(ProposeError::Stopped.into());
         assert!(actor.0.try_tell(DriverMsg::Host(message)).is_ok());
 
         actor.0.kill();

@@ -37,6 +37,8 @@ pub struct Sharding {
     pub(super) system: System,
     pub(super) routing: Arc<RoutingTable>,
     pub(super) region: ActorRef<DriverMsg<RegionHost>>,
+    /// This node's replica of the shard map, if it has one.
+    pub(super) log: Option<ReplicatedLog<ShardMap<MemberId>>>,
 }
 
 /// A builder for [`Sharding`], created by [`Sharding::builder`].
@@ -135,6 +137,17 @@ impl Sharding {
     /// Returns the epoch of each shard whose last known owner is this node, even without a lease.
     pub(crate) fn assigned_epochs(&self, actor_type: &str) -> Vec<Option<u64>> {
         self.routing.assigned_epochs(actor_type)
+    }
+
+    /// Returns the epoch of each shard that this node is asked to give up.
+    pub(crate) fn moving_epochs(&self, actor_type: &str) -> Vec<Option<u64>> {
+        self.routing.moving_epochs(actor_type)
+    }
+
+    /// From now on, lets the handoff of a shard of `actor_type` begin only if it is among `allowed`
+    /// with its epoch. Until then, its actors work as usual.
+    pub(crate) fn allow_handoffs(&self, actor_type: &str, allowed: BTreeSet<(u32, u64)>) {
+        self.routing.allow_handoffs(actor_type, allowed);
     }
 
     /// Returns whether this node has ever learned of an owner for `key`.
@@ -388,13 +401,16 @@ impl ShardingBuilder {
             let leave_timeout = config
                 .values()
                 .handoff_timeout
-                .saturating_add(LEAVE_MARGIN + RESIGN_TIMEOUT);
+                .saturating_add(LEAVE_MARGIN + RESIGN_TIMEOUT)
+                // A handoff can first wait for the attempts of tasks.
+                .saturating_add(system.shutdown_timeout());
 
             let routing = Arc::new(RoutingTable::new(&node, weight, config));
             let sharding = Sharding {
                 system: system.clone(),
                 region: RegionHost::spawn(system, &routing, name, log.clone()).await?,
                 routing,
+                log: log.clone(),
             };
 
             let handle = sharding.clone();

@@ -36,6 +36,10 @@ impl Sharding {
         let _ = self.region.tell(input).timeout(Duration::MAX).await;
     }
 
+    pub(crate) fn is_impaired(&self) -> bool {
+        self.routing.is_impaired.load(Ordering::Relaxed)
+    }
+
     /// Sets whether this node's replica of the shard map has a slow disk. While it has, and the
     /// coordinator runs here, no node counts as healthy. A `Cluster` calls this.
     ///

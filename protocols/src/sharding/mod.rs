@@ -7,6 +7,7 @@ mod coordinator;
 mod handle;
 mod health;
 mod lease;
+mod pause;
 mod region;
 mod routing;
 mod wall_clock;
@@ -15,7 +16,7 @@ mod wall_clock;
 mod golden_tests;
 
 #[doc(inline)]
-pub use greenroom_protocols_core::sharding::{Hashing, ShardMap, ShardingConfig};
+pub use greenroom_protocols_core::sharding::{Hashing, PauseReason, ShardMap, ShardingConfig};
 pub use handle::{Sharding, ShardingBuilder};
 pub use lease::ShardLease;
 

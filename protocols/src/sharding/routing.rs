@@ -1,6 +1,6 @@
 //! [`RoutingTable`]: this node's view of shard ownership, which it passes on to its routers.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::{self, Display};
 use std::pin::pin;
 use std::str::FromStr;
@@ -17,7 +17,7 @@ use greenroom::{Actor, ActorRef, KeyedActors, SpawnError, SpawnKeyedActors};
 use greenroom_machine::Machine;
 use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::sharding::{
-    RegionInput, RegionOutput, ShardRegion, ShardingConfig, shard_of,
+    PauseReason, RegionInput, RegionOutput, ShardRegion, ShardingConfig, shard_of,
 };
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -51,6 +51,9 @@ pub(super) struct RoutingTable {
     /// The router of each actor type that this node has started. Weak, because the leases of the
     /// actors refer to this table.
     routers: Mutex<BTreeMap<String, Weak<dyn ShardRouter>>>,
+    /// The shards, with their epochs, whose handoffs may begin. A type without an entry has no such
+    /// condition.
+    allowed_handoffs: Mutex<BTreeMap<String, BTreeSet<(u32, u64)>>>,
 }
 
 impl RoutingTable {
@@ -76,6 +79,7 @@ impl RoutingTable {
             is_impaired: AtomicBool::new(false),
             is_log_slow: AtomicBool::new(false),
             routers: Mutex::default(),
+            allowed_handoffs: Mutex::default(),
         }
     }
 
@@ -108,8 +112,31 @@ impl RoutingTable {
         Arc::clone(router).set_lease(self.lease_expiry());
     }
 
+    pub(super) fn allow_handoffs(&self, actor_type: &str, allowed: BTreeSet<(u32, u64)>) {
+        let routers = self.routers.lock();
+        {
+            let mut by_type = self.allowed_handoffs.lock();
+            if by_type.get(actor_type) == Some(&allowed) {
+                return;
+            }
+            by_type.insert(actor_type.to_owned(), allowed);
+        }
+
+        if let Some(router) = routers.get(actor_type).and_then(Weak::upgrade) {
+            self.set_routes(actor_type, &router);
+        }
+    }
+
     fn set_routes(&self, actor_type: &str, router: &Arc<dyn ShardRouter>) {
+        let allowed = self.allowed_handoffs.lock().get(actor_type).cloned();
         let region = self.region.lock();
+        let may_move = |shard| {
+            let epoch = self.moving_epoch(&region, actor_type, shard);
+            epoch.is_some_and(|epoch| {
+                let allowed = allowed.as_ref();
+                allowed.is_none_or(|allowed| allowed.contains(&(shard, epoch)))
+            })
+        };
         let route = |shard| ShardRoute {
             owner: region
                 .last_owner(actor_type, shard)
@@ -118,7 +145,7 @@ impl RoutingTable {
                     epoch: owner.epoch,
                     is_local: owner.node == self.local_id,
                 }),
-            is_moving: region.is_moving(actor_type, shard),
+            is_moving: may_move(shard),
         };
         let routes: Vec<_> = (0..self.config.values().shard_count).map(route).collect();
 
@@ -200,6 +227,17 @@ impl RoutingTable {
         let region = self.region.lock();
         let epoch = |shard| self.local_epoch(&region, actor_type, shard);
         (0..self.config.values().shard_count).map(epoch).collect()
+    }
+
+    pub(super) fn moving_epochs(&self, actor_type: &str) -> Vec<Option<u64>> {
+        let region = self.region.lock();
+        let epoch = |shard| self.moving_epoch(&region, actor_type, shard);
+        (0..self.config.values().shard_count).map(epoch).collect()
+    }
+
+    fn moving_epoch(&self, region: &ShardRegion<MemberId>, name: &str, shard: u32) -> Option<u64> {
+        let epoch = self.local_epoch(region, name, shard)?;
+        region.is_moving(name, shard).then_some(epoch)
     }
 
     fn local_epoch(&self, region: &ShardRegion<MemberId>, name: &str, shard: u32) -> Option<u64> {
@@ -299,7 +337,9 @@ impl SharedRegion {
 
         let mut region = routing.region.lock();
         let old_expiry = region.lease_expiry();
+        let old_reason = region.pause().and_then(|pause| pause.reason);
         change(&mut region);
+        let reason = region.pause().and_then(|pause| pause.reason);
 
         // The lease can expire after the driver has read the clock. The region then overlooks the
         // lapse, but other threads may have seen it, and wait for its end.
@@ -331,6 +371,24 @@ impl SharedRegion {
         if has_changed {
             routing.changed.notify_waiters();
         }
+
+        drop(weak_routers);
+        if reason != old_reason {
+            log_pause(reason);
+        }
+    }
+}
+
+fn log_pause(reason: Option<PauseReason>) {
+    match reason {
+        None => tracing::info!("timers, tasks and sagas are resumed"),
+        Some(PauseReason::Operator) => tracing::warn!(
+            "an operator has paused timers, tasks and sagas; run `greenroom tasks resume`"
+        ),
+        Some(PauseReason::Restore) => tracing::warn!(
+            "timers, tasks and sagas are paused after a restore; check what they would repeat, \
+             and run `greenroom tasks resume`"
+        ),
     }
 }
 

@@ -49,7 +49,7 @@ impl Bank {
         });
 
         match applied_delta {
-            0 => Err(StepError::Refused(format!(
+            0 => Err(StepError::ConfirmedRefusal(format!(
                 "{account} has too little money"
             ))),
             applied_delta => Ok(applied_delta),

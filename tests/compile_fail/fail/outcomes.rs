@@ -1,8 +1,8 @@
-//! An outcome goes through `then` to a handler that takes a `Result<T, TaskError>`.
+//! An outcome goes through `then` to a handler that takes a `TaskOutcome<T>`.
 
 #![allow(unused)]
 
-use greenroom::durable::{EntityContext, StepError, TaskError, entity};
+use greenroom::durable::{EntityContext, StepError, TaskError, TaskOutcome, entity};
 
 struct Invoice;
 
@@ -14,23 +14,23 @@ impl Invoice {
     }
 
     #[message]
-    fn charged(&self, receipt: Result<u64, TaskError>) {}
+    fn charged(&self, receipt: TaskOutcome<u64>) {}
 
-    fn unmarked(&self, receipt: Result<u64, TaskError>) {}
+    fn unmarked(&self, receipt: TaskOutcome<u64>) {}
 
     #[message]
     fn plain(&self, receipt: u64) {}
 
     #[message]
-    fn wrong_error(&self, receipt: Result<u64, StepError>) {}
+    fn wrong_error(&self, receipt: Result<u64, TaskError>) {}
 
     #[message]
     async fn pay(&self, ctx: &mut EntityContext<Self>) {
-        ctx.run("payment").charge().await;
-        ctx.run("payment").charge().charged();
-        ctx.run("payment").charge().then(|receipt| ());
-        ctx.run("payment").charge().then().unmarked();
-        ctx.run("payment").charge().then().plain();
+        ctx.run().charge().await;
+        ctx.run().charge().charged();
+        ctx.run().charge().then(|receipt| ());
+        ctx.run().charge().then().unmarked();
+        ctx.run().charge().then().plain();
         ctx.send::<Self>("other").plain(1).then().charged();
     }
 }

@@ -2,7 +2,7 @@
 
 #![allow(unused)]
 
-use greenroom::durable::{EntityContext, EntityRef, StepError, TaskError, entity};
+use greenroom::durable::{EntityContext, EntityRef, StepError, TaskOutcome, entity};
 
 struct Invoice;
 
@@ -14,16 +14,16 @@ impl Invoice {
     }
 
     #[message]
-    fn counted(&self, count: Result<u64, TaskError>) {}
+    fn counted(&self, count: TaskOutcome<u64>) {}
 
     #[message]
     fn wrong_argument(&self, ctx: &mut EntityContext<Self>) {
-        ctx.run("payment").charge("five");
+        ctx.run().charge("five");
     }
 
     #[message]
     fn wrong_handler(&self, ctx: &mut EntityContext<Self>) {
-        ctx.run("payment").charge(5).then().counted();
+        ctx.run().charge(5).then().counted();
     }
 }
 

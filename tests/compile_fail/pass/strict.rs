@@ -96,7 +96,7 @@ impl<T: Send + 'static> Private<T> {
 }
 
 mod cart {
-    use greenroom::durable::{StepError, TaskError};
+    use greenroom::durable::{StepError, TaskOutcome};
     use greenroom::prelude::*;
 
     /// Stands for the crate, which the macro recognizes by its name.
@@ -110,7 +110,7 @@ mod cart {
     impl Cart {
         #[message]
         fn pay(&self, ctx: &mut EntityContext<Self>) -> anyhow::Result<u64> {
-            ctx.run("payment").charge(5).then().charged();
+            ctx.run().charge(5).then().charged();
             Ok(5)
         }
 
@@ -120,7 +120,7 @@ mod cart {
         }
 
         #[message]
-        fn charged(&self, _cents: Result<u64, TaskError>) {}
+        fn charged(&self, _cents: TaskOutcome<u64>) {}
     }
 }
 

@@ -55,7 +55,7 @@ impl Cart {
         ctx.start_saga(SagaName::<_>::new("orders"), "ann", &());
         let schedule = Schedule::after(2 * MINUTE).every(MINUTE);
         ctx.set_timer("reminder", schedule).remind();
-        ctx.run("mail").confirm().then().confirmed();
+        ctx.run_named("mail").confirm().then().confirmed();
     }
 
     #[task]
@@ -64,7 +64,7 @@ impl Cart {
     }
 
     #[message]
-    fn confirmed(&self, _outcome: Result<(), greenroom::durable::TaskError>) {}
+    fn confirmed(&self, _outcome: greenroom::durable::TaskOutcome<()>) {}
 
     #[message]
     fn remind(&self) {}

@@ -4,7 +4,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use greenroom::codec;
-use greenroom::durable::{DurableConfig, Schedule, Task, TaskError};
+use greenroom::durable::{DurableConfig, Schedule, Task, TaskOutcome};
 use greenroom::prelude::*;
 use greenroom::resilience::{Backoff, Jitter};
 use greenroom::saga::{SagaDefinition, StepError};
@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 
-use crate::shop::{start, stop};
+use crate::shop::{start, start_in, stop};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -161,11 +161,11 @@ struct Invoice {
 impl Invoice {
     #[message]
     fn collect(&self, ctx: &mut EntityContext<Self>) {
-        ctx.run("payment")
+        ctx.run_named("payment")
             .charge("acme".to_owned())
             .then()
             .charged();
-        ctx.run("reminder").remind();
+        ctx.run_named("reminder").remind();
     }
 
     /// Fails once, and then hangs until the restart. Returns the number of its attempt.
@@ -190,16 +190,15 @@ impl Invoice {
 
     #[message]
     fn hold(&self, ctx: &mut EntityContext<Self>) {
-        ctx.run("hold").wait().then().charged();
+        ctx.replace_task("hold").wait().then().charged();
     }
 
     #[message]
-    fn charged(
-        &self,
-        attempt: Result<u32, TaskError>,
-        ctx: &mut EntityContext<Self>,
-    ) -> ActorResult {
-        ctx.state_mut().push(attempt?);
+    fn charged(&self, attempt: TaskOutcome<u32>, ctx: &mut EntityContext<Self>) -> ActorResult {
+        match attempt {
+            TaskOutcome::Done(attempt) => ctx.state_mut().push(attempt),
+            TaskOutcome::Refused(error) | TaskOutcome::Unknown(error) => return Err(error.into()),
+        }
         Ok(())
     }
 
@@ -216,7 +215,11 @@ async fn views_follow_a_task_that_is_retried_across_a_restart_smoke() -> ActorRe
     let dir = TempDir::new()?;
     let start_node = async |is_restarted| {
         let builder = Cluster::builder().data_dir(dir.path()).cluster_name("shop");
-        let cluster = start(builder.postgres(server.connection_string())).await;
+        let builder = builder.postgres(server.connection_string());
+
+        // The hanging attempts take half of that time.
+        let system = System::builder("shop").shutdown_timeout(Duration::from_secs(10));
+        let cluster = start_in(system.build(), builder).await;
         let config = DurableConfig::default().max_attempts(1);
         let invoices = cluster
             .durable_with(config, move |_| Invoice { is_restarted })
@@ -234,8 +237,10 @@ async fn views_follow_a_task_that_is_retried_across_a_restart_smoke() -> ActorRe
         round(extract(epoch FROM due - now()) / 3600)::int, encode(payload, 'hex')";
 
     let bank = "acme".to_owned();
-    let [hold, payment, reminder] = [
+    let interrupted = "wait||1|the node has interrupted the attempt|0|0";
+    let [hold, later_hold, payment, reminder] = [
         ("hold", "wait||0||0|0", InvoiceCommand::Wait {}),
+        ("hold", interrupted, InvoiceCommand::Wait {}),
         (
             "payment",
             "charge|acme|1|acme is down|0|0",
@@ -258,8 +263,8 @@ async fn views_follow_a_task_that_is_retried_across_a_restart_smoke() -> ActorRe
     drop((cluster, ann));
 
     let (_cluster, ann) = start_node(true).await?;
-    expect(columns, "tasks", &[&hold, &reminder]).await;
-    assert_eq!(ann.attempts().await?, [2]);
+    expect(columns, "tasks", &[&later_hold, &reminder]).await;
+    assert_eq!(ann.attempts().await?, [3]);
 
     Ok(())
 }

@@ -106,7 +106,16 @@ pub(crate) fn anyhow_ok_type(ty: &Type) -> Option<&Type> {
 
 /// Returns `T` if `ty` is `Reply<T>`.
 pub(super) fn reply_type(ty: &Type) -> Option<&Type> {
-    let segment = last_segment(ty).filter(|segment| segment.ident == "Reply")?;
+    only_argument(ty, "Reply")
+}
+
+/// Returns `T` if `ty` is `TaskOutcome<T>`.
+pub(crate) fn outcome_type(ty: &Type) -> Option<&Type> {
+    only_argument(ty, "TaskOutcome")
+}
+
+fn only_argument<'t>(ty: &'t Type, name: &str) -> Option<&'t Type> {
+    let segment = last_segment(ty).filter(|segment| segment.ident == name)?;
     match &segment.arguments {
         PathArguments::AngleBracketed(list) => match list.args.first() {
             Some(GenericArgument::Type(inner)) if list.args.len() == 1 => Some(inner),

@@ -13,7 +13,7 @@ use axum::extract::Path as Key;
 use axum::response::ErrorResponse;
 use axum::routing::post;
 use bytes::Bytes;
-use greenroom::durable::{StepError, TaskError, Update};
+use greenroom::durable::{StepError, TaskOutcome, Update};
 use greenroom::prelude::*;
 use greenroom::saga::Sagas;
 use greenroom_benches::{BoxError, clock};
@@ -183,7 +183,7 @@ impl Steps {
     #[message]
     fn begin(&self, ctx: &mut EntityContext<Self>) {
         if ctx.state().is_none() && !ctx.has_task("step") {
-            ctx.run("step").step(0).then().stepped();
+            ctx.run().step(0).then().stepped();
         }
     }
 
@@ -193,10 +193,11 @@ impl Steps {
     }
 
     #[message]
-    fn stepped(&self, count: Result<u64, TaskError>, ctx: &mut EntityContext<Self>) {
+    fn stepped(&self, count: TaskOutcome<u64>, ctx: &mut EntityContext<Self>) {
         match count {
-            Ok(count @ ..LOOP_STEPS) => ctx.run("step").step(count).then().stepped(),
-            last => *ctx.state_mut() = Some(last.unwrap_or_default()),
+            TaskOutcome::Done(count @ ..LOOP_STEPS) => ctx.run().step(count).then().stepped(),
+            TaskOutcome::Done(last) => *ctx.state_mut() = Some(last),
+            TaskOutcome::Refused(_) | TaskOutcome::Unknown(_) => *ctx.state_mut() = Some(0),
         }
     }
 }

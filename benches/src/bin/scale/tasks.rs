@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
-use greenroom::durable::{StepError, TaskError, Update};
+use greenroom::durable::{StepError, TaskOutcome, Update};
 use greenroom::prelude::*;
 use greenroom_benches::{BoxError, clock};
 use tokio::task::JoinSet;
@@ -103,13 +103,13 @@ impl Webhook {
     #[message]
     fn queue(&self, numbers: Range<u64>, ctx: &mut EntityContext<Self>) {
         for number in numbers {
-            ctx.run(number).post(BUSY_TENANT, ledger::event(number));
+            ctx.run().post(BUSY_TENANT, ledger::event(number));
         }
     }
 
     #[message]
     fn probe(&self, ctx: &mut EntityContext<Self>) {
-        let task = ctx.run("probe").post(QUIET_TENANT, ledger::event(0));
+        let task = ctx.run().post(QUIET_TENANT, ledger::event(0));
         task.then().probed();
     }
 
@@ -122,8 +122,10 @@ impl Webhook {
     }
 
     #[message]
-    fn probed(&self, began: Result<SystemTime, TaskError>, ctx: &mut EntityContext<Self>) {
-        *ctx.state_mut() = began.ok();
+    fn probed(&self, began: TaskOutcome<SystemTime>, ctx: &mut EntityContext<Self>) {
+        if let TaskOutcome::Done(began) = began {
+            *ctx.state_mut() = Some(began);
+        }
     }
 }
 

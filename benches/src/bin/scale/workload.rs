@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use greenroom::Failure;
 use greenroom::durable::{
-    Call, CommandTarget, DurableEntity, Output, Projection, Schedule, StepError, TaskError,
+    Call, CommandTarget, DurableEntity, Output, Projection, Schedule, StepError, TaskOutcome,
 };
 use greenroom::prelude::*;
 use greenroom::replicated_log::{KeyValue, KvCommand, ReplicatedLog};
@@ -123,7 +123,7 @@ impl Worker {
 
     #[message]
     fn begin(&self, number: u64, ctx: &mut EntityContext<Self>) {
-        ctx.run(number).fetch(number).then().fetched();
+        ctx.run().fetch(number).then().fetched();
     }
 
     #[task]
@@ -132,8 +132,8 @@ impl Worker {
     }
 
     #[message]
-    fn fetched(&self, event: Result<Bytes, TaskError>, ctx: &mut EntityContext<Self>) {
-        if let Ok(event) = event {
+    fn fetched(&self, event: TaskOutcome<Bytes>, ctx: &mut EntityContext<Self>) {
+        if let TaskOutcome::Done(event) = event {
             ctx.persist(event);
             self.handled.fetch_add(1, Ordering::Relaxed);
         }

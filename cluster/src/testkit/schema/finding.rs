@@ -66,12 +66,11 @@ impl Advice {
             ),
             Role::SagaSignal => (
                 "the signals of unfinished sagas",
-                "raise the definition's `version` and convert them in `SagaSignal::decode_with`",
+                "raise the definition's `version` and convert them in `migrate_results`",
             ),
             Role::SagaResult => (
                 "the stored results of steps and sagas",
-                "raise the definition's `version`, convert them in `output_of_with` or \
-                 `decode_results_with`, which this test cannot see, and accept the change",
+                "raise the definition's `version` and convert them in `migrate_results`",
             ),
             Role::Log => (
                 "the entries and responses of the log",

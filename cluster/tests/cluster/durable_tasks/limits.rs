@@ -1,10 +1,10 @@
 //! The limits of tasks, and the turns of their keys.
 
 use futures::future::join_all;
-use greenroom::durable::CommandError;
+use greenroom::durable::{CommandError, EntityRef};
 use greenroom::testkit::ClusterFault::Crash;
 
-use super::Action::{Cancel, Run, RunLimited};
+use super::Action::{After, Cancel, Run, RunLimited, RunOnce, RunUnlimited, Send};
 use super::*;
 
 impl World {
@@ -111,12 +111,13 @@ fn quiet_key_takes_its_turn_beside_backlogs_also_after_a_takeover() {
             "the backlog has lasted"
         );
 
-        join_all((0..8).map(|key| rig.act(key, [("", Action::Delete)]))).await;
+        let cancel = |key| rig.act(key, (0..200).map(|number| (number, Cancel)));
+        join_all((0..8).map(cancel)).await;
     });
 }
 
 #[test]
-fn too_many_tasks_or_keys_are_refused_and_a_full_entity_can_be_deleted() {
+fn too_many_tasks_or_keys_are_refused_and_all_can_be_cancelled_at_once() {
     run(1, 1, async |rig| {
         let app = rig.sim.node(0).await;
         rig.act(
@@ -138,7 +139,7 @@ fn too_many_tasks_or_keys_are_refused_and_a_full_entity_can_be_deleted() {
             );
         }
 
-        rig.act(0, [("", Action::Delete)]).await;
+        rig.act(0, (0..1_000).map(|number| (number, Cancel))).await;
         rig.sim.settle().await;
         assert_eq!(rig.outcomes(0).await.len(), 1_000);
     });
@@ -157,5 +158,69 @@ fn key_of_a_blocked_entity_leaves_slots_for_other_keys() {
             assert_eq!(rig.outcomes(1).await.len(), 1);
         };
         tokio::join!(biased; rig.act(0, [("", Action::Block)]), quiet);
+    });
+}
+
+#[test]
+fn messages_and_timers_wait_for_room_unless_they_can_never_fit() {
+    run(1, 1, async |rig| {
+        let tasks = |count: u32, text: &str| {
+            let task = |number| (format!("{text} {number}"), RunUnlimited(text.into()));
+            (0..count).map(task).collect::<Vec<_>>()
+        };
+        rig.act(0, tasks(1_000, "hang")).await;
+        rig.act(1, [("message", Send(0, tasks(1, "a")))]).await;
+        rig.act(0, [("timer", After(1, tasks(1, "b")))]).await;
+        rig.act(2, [("too many", After(1, tasks(1_001, "c")))])
+            .await;
+
+        // Three failures park a message, and 20 s of waiting once counted as one.
+        sleep(120 * SECOND).await;
+        let runtime = &rig.sim.node(0).await.runtime;
+        let parked = runtime.parked(10).await.unwrap();
+        assert_eq!(parked.len(), 1, "{parked:?}");
+        assert!(
+            parked[0].error.contains("`max_tasks` is 1000"),
+            "{parked:?}"
+        );
+        runtime.discard_parked(&parked[0].id).await.unwrap();
+
+        rig.act(
+            0,
+            tasks(1_000, "hang")
+                .into_iter()
+                .map(|(name, _)| (name, Cancel)),
+        )
+        .await;
+        rig.sim.settle().await;
+        assert_eq!([rig.attempts("a 0"), rig.attempts("b 0")], [1, 1]);
+    });
+}
+
+#[test]
+fn saga_step_waits_for_room_without_using_up_its_attempts() {
+    let setup = async |cluster: Cluster| {
+        let config = DurableConfig::default().max_tasks(1);
+        let workers = cluster.durable_with(config, |_| Worker::default()).await?;
+
+        let start = |worker: &EntityRef<Worker>, step: &StepContext<u32>| {
+            worker.act(vec![(step.id().to_owned(), RunOnce(*step.input()))])
+        };
+        let undo = |worker: &EntityRef<Worker>, _: &StepContext<u32>| worker.act(Vec::new());
+        let job = SagaDefinition::builder("job")
+            .compensatable_on("start", [], &workers, |_| 0, start, undo)
+            .step_config("start", StepConfig::default().max_attempts(1));
+        Ok::<_, Failure>(cluster.sagas("jobs", job.build()?).await?)
+    };
+
+    Simulation::new(1, setup).run(0..1, async |sim| {
+        let jobs = sim.node(0).await;
+        assert_eq!(jobs.run("long", 55).await.unwrap(), Ok(()));
+
+        let start = Instant::now();
+        jobs.start("behind it", 0).await.unwrap();
+        sleep(50 * SECOND).await;
+        assert_eq!(jobs.result("behind it").await.unwrap(), Ok(()));
+        assert!(start.elapsed() > 54 * SECOND);
     });
 }

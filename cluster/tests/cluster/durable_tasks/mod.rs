@@ -1,13 +1,18 @@
 //! Tasks, their limits and stored retries, and the outcomes of messages and sagas.
 
+mod deletion;
+mod interruptions;
 mod limits;
 mod outcomes;
+mod refusals;
+mod restores;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::durable::{DurableConfig, StepError, Task, TaskError};
+use greenroom::durable::{DurableConfig, Schedule, StepError, Task, TaskError, TaskOutcome};
 use greenroom::prelude::*;
 use greenroom::resilience::{Backoff, Jitter};
 use greenroom::saga::{SagaDefinition, SagaName, SagaSignal, Sagas, StepConfig, StepContext};
@@ -30,6 +35,10 @@ const ORDERS: SagaName<u64, String> = SagaName::new("orders");
 
 const PAID: SagaSignal<String> = SagaSignal::new("paid");
 
+const NEVER_RAN: TaskError = TaskError::Cancelled {
+    may_have_run: false,
+};
+
 type NamedOutcome = (String, Result<String, TaskError>);
 
 type Outcomes = Vec<NamedOutcome>;
@@ -38,10 +47,25 @@ type Outcomes = Vec<NamedOutcome>;
 enum Action {
     /// Starts a task that behaves as this text says.
     Run(String),
+    /// Like `Run`, without a name.
+    RunUnnamed(String),
+    Replace(String),
+    /// Starts a task with one attempt, which takes this many seconds.
+    RunOnce(u32),
+    /// Like `Run`, for a task whose attempts have no limit.
+    RunUnlimited(String),
     /// Starts a task with this key that takes 100 ms.
     RunLimited(String),
     Ask(String),
     StartSaga(String, u64),
+    /// Sends these actions to the entity with this key.
+    Send(u32, Vec<(String, Action)>),
+    /// Sets a timer for these actions, which fires after this many seconds.
+    After(u32, Vec<(String, Action)>),
+    /// Like `After`, for a periodic timer.
+    Every(u32, Vec<(String, Action)>),
+    /// Persists an event that is no outcome.
+    Touch,
     /// Keeps the entity busy for 20 s.
     Block,
     Cancel,
@@ -55,7 +79,25 @@ struct World {
     attempts: BTreeMap<String, Vec<(Instant, String)>>,
     /// The key and the start and end of each limited attempt that was not interrupted.
     spans: Vec<(String, Instant, Instant)>,
+    /// The tasks without a limit that are in an attempt.
+    running: BTreeSet<String>,
     refuses_outcomes: bool,
+}
+
+/// Lists a task as running until it is dropped.
+struct Running<'a>(&'a Mutex<World>, String);
+
+impl<'a> Running<'a> {
+    fn new(world: &'a Mutex<World>, name: &str) -> Self {
+        world.lock().running.insert(name.to_owned());
+        Self(world, name.to_owned())
+    }
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        self.0.lock().running.remove(&self.1);
+    }
 }
 
 struct PanicOnDrop;
@@ -88,8 +130,25 @@ impl Worker {
     async fn act(&self, actions: Vec<(String, Action)>, ctx: &mut EntityContext<Self>) {
         for (name, action) in actions {
             match action {
-                Action::Run(text) => ctx.run(&name).work(text).then().ended(name),
-                Action::RunLimited(key) => ctx.run(&name).limited(key).then().ended(name),
+                Action::Run(text) => ctx.run_named(&name).work(text).then().ended(name),
+                Action::RunUnnamed(text) => ctx.run().work(text).then().ended(name),
+                Action::Replace(text) => ctx.replace_task(&name).work(text).then().ended(name),
+                Action::RunOnce(seconds) => ctx.run_named(&name).once(seconds).then().ended(name),
+                Action::RunUnlimited(text) => {
+                    ctx.run_named(&name).unlimited(text).then().ended(name)
+                }
+                Action::Send(key, actions) => ctx.send::<Self>(&key).act(actions),
+                Action::After(seconds, actions) => {
+                    ctx.set_timer(name, Schedule::after(seconds * SECOND))
+                        .act(actions);
+                }
+                Action::Every(seconds, actions) => {
+                    let period = seconds * SECOND;
+                    ctx.set_timer(name, Schedule::after(period).every(period))
+                        .act(actions);
+                }
+                Action::Touch => _ = ctx.persist((name, Ok("touched".to_owned()))),
+                Action::RunLimited(key) => ctx.run_named(&name).limited(key).then().ended(name),
                 Action::Ask(text) => ctx.ask::<Self>(&99).echo(text).then().ended(name),
                 Action::StartSaga(id, seconds) => {
                     ctx.start_saga(ORDERS, &id, &seconds).then().ended(name)
@@ -104,8 +163,13 @@ impl Worker {
     #[task(attempt_timeout = 2 * SECOND, max_attempts = 3, backoff = TASK_BACKOFF)]
     async fn work(&self, text: String, task: Task) -> Result<String, StepError> {
         self.note(&task.name, &task.idempotency_key);
-        match &*text {
+
+        // Each attempt takes the next word, and the last one is repeated.
+        let words = text.split(' ').take(task.attempt as usize);
+        match words.last().unwrap_or_default() {
             "refuse" => Err(StepError::refused("no")),
+            "confirm" => Err(StepError::confirmed_refusal("no")),
+            "slow" => Ok(sleep(SECOND).await).map(|()| text),
             "fail" => Err(StepError::unknown(task.attempt)),
             "hang" => std::future::pending().await,
             "panic" => {
@@ -115,6 +179,19 @@ impl Worker {
             "large" => Ok("x".repeat(2 << 20)),
             _ => Ok(text),
         }
+    }
+
+    #[task(attempt_timeout = 3_600 * SECOND)]
+    async fn unlimited(&self, text: String, task: Task) -> Result<String, StepError> {
+        let _running = Running::new(&self.0, &task.name);
+        self.work(text, task).await
+    }
+
+    #[task(max_attempts = 1)]
+    async fn once(&self, seconds: u32, task: Task) -> Result<String, StepError> {
+        self.note(&task.name, &task.idempotency_key);
+        sleep(seconds * SECOND).await;
+        Ok("ok".to_owned())
     }
 
     #[task(max_concurrent = 3, key = tenant, max_per_key = 2)]
@@ -145,12 +222,22 @@ impl Worker {
     fn ended(
         &self,
         name: String,
-        outcome: Result<String, TaskError>,
+        outcome: TaskOutcome<String>,
         ctx: &mut EntityContext<Self>,
     ) -> Result<(), String> {
-        assert!(ctx.task().is_none_or(|task| task.name == name));
+        let has_name = |task: &Task| task.name == name || task.name.starts_with('#');
+        assert!(ctx.task().is_none_or(has_name));
 
-        ctx.persist((name, outcome));
+        let result = match outcome {
+            TaskOutcome::Done(value) => Ok(value),
+            TaskOutcome::Refused(error @ (TaskError::Refused(_) | NEVER_RAN)) => Err(error),
+            TaskOutcome::Refused(error)
+            | TaskOutcome::Unknown(error @ (TaskError::Refused(_) | NEVER_RAN)) => {
+                panic!("{error:?} has the wrong kind of outcome")
+            }
+            TaskOutcome::Unknown(error) => Err(error),
+        };
+        ctx.persist((name, result));
         match self.0.lock().refuses_outcomes {
             true => Err("not now".to_owned()),
             false => Ok(()),
@@ -206,7 +293,7 @@ async fn setup(cluster: Cluster, worker: Worker) -> Result<App, Failure> {
 
 struct Rig<'a> {
     sim: &'a SimulatedCluster<App>,
-    world: &'a Mutex<World>,
+    world: &'a Arc<Mutex<World>>,
 }
 
 fn run(nodes: usize, seeds: u64, test: impl AsyncFn(Rig<'_>)) {
@@ -229,7 +316,10 @@ impl Rig<'_> {
             .map(|(name, action)| (name.to_string(), action))
             .collect();
 
-        let id = format!("{:?}", actions[0]);
+        let mut hasher = DefaultHasher::new();
+        format!("{:?}", actions[0]).hash(&mut hasher);
+        let id = hasher.finish().to_string();
+
         let call = async |app: &App| {
             app.workers
                 .get(&key)
@@ -238,6 +328,16 @@ impl Rig<'_> {
                 .await
         };
         self.sim.retry(call).await;
+    }
+
+    fn attempts(&self, name: &str) -> usize {
+        self.world.lock().attempts.get(name).map_or(0, Vec::len)
+    }
+
+    async fn deploy(&self) {
+        let worker = Worker(Arc::clone(self.world));
+        let setup = move |cluster| setup(cluster, worker.clone());
+        self.sim.rolling_restart(setup).await;
     }
 
     /// Returns the outcomes that the entity `key` has handled, by name.

@@ -1,12 +1,13 @@
 //! Each way in which a task, a message or a saga can end.
 
 use greenroom::durable::TaskState;
-use greenroom::resilience::Classification;
+use greenroom::resilience::{Classification, RetryConfig};
 use greenroom::saga::SagaError;
 use greenroom::testkit::ClusterFault::Crash;
 
-use super::Action::{Ask, Cancel, Delete, Run, RunLimited, StartSaga};
+use super::Action::{Ask, Cancel, Replace, Run, RunLimited, RunUnnamed, StartSaga};
 use super::*;
+use crate::ledger::assert_error;
 
 #[test]
 fn each_end_of_a_task_reaches_its_handler_and_is_listed() {
@@ -59,12 +60,8 @@ fn each_end_of_a_task_reaches_its_handler_and_is_listed() {
 }
 
 #[test]
-fn cancellation_replacement_and_deletion_say_whether_an_attempt_has_begun() {
-    for (action, others) in [
-        (Cancel, &[][..]),
-        (Delete, &[]),
-        (Run("new".into()), &["new"]),
-    ] {
+fn cancellation_and_replacement_say_whether_an_attempt_has_begun() {
+    for (action, others) in [(Cancel, &[][..]), (Replace("new".into()), &["new"])] {
         run(1, 1, async |rig| {
             // The third waits for a permit.
             let names = ["a", "b", "c"];
@@ -278,4 +275,38 @@ async fn error_of_a_pipeline_follows_its_classification() {
             expected
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn error_of_a_pipeline_is_no_refusal_after_an_attempt_with_an_unknown_outcome() {
+    let pipeline = Pipeline::builder("bank").retry(RetryConfig::new(TASK_BACKOFF));
+    let pipeline = pipeline.idempotent().build().unwrap();
+    let classify = |result: &Result<(), &str>| match result {
+        Err("409") => Classification::Ignored,
+        _ => Classification::Unknown,
+    };
+
+    let replies = Mutex::new(vec!["409", "timeout"]);
+    let call = pipeline.call_builder().classify(classify);
+    let error = call.call(|| async { Err(replies.lock().pop().unwrap()) });
+    let error = StepError::from(error.await.unwrap_err());
+    assert_eq!(error, StepError::unknown("409"));
+}
+
+#[test]
+fn start_never_cancels_a_pending_task() {
+    run(1, 1, async |rig| {
+        let slow = || "slow".to_owned();
+        rig.act(0, [("a", Run(slow())), ("b", RunUnnamed(slow()))])
+            .await;
+        rig.act(0, [("b", RunUnnamed(slow())), ("b", RunUnnamed(slow()))])
+            .await;
+
+        let worker = rig.sim.node(0).await.workers.get(&0);
+        let refused = worker.act(vec![("a".into(), Run(slow()))]).await;
+        assert_error(refused, "the task \"a\" is still pending");
+
+        rig.expect(&["a: slow", "b: slow", "b: slow", "b: slow"])
+            .await;
+    });
 }

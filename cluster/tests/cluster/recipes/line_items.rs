@@ -20,7 +20,7 @@ impl Supplier {
     async fn reserve(&self, quantity: u32, key: String) -> Result<String, StepError> {
         let call = self.0.call(move |held| {
             if quantity >= 10 {
-                return Err(StepError::refused("out of stock"));
+                return Err(StepError::confirmed_refusal("out of stock"));
             }
             held.entry(key.clone()).or_insert(true);
             Ok(key)
@@ -96,6 +96,8 @@ fn unit_test_sees_the_tasks_of_a_handler() {
     assert!(ctx.cancel_task("0"));
 
     let tasks = ctx.take_tasks();
-    assert!(matches!(&tasks[..], [(name, OrderCommand::Reserve { quantity: 4 })] if name == "1"));
+    assert!(
+        matches!(&tasks[..], [(Some(name), OrderCommand::Reserve { quantity: 4 })] if name == "1")
+    );
     assert!(ctx.has_task("1") && !ctx.has_task("0"));
 }

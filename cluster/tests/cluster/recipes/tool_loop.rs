@@ -64,7 +64,7 @@ fn tool_loop_runs_each_approved_tool_once_under_random_faults() {
             let add = async |chat: &str, number, turn: Turn| {
                 let call = async {
                     tokio::time::sleep(Duration::from_secs(1)).await;
-                    sim.retry(async |chats| chats.get(chat).add(number, Ok(turn.clone())).await)
+                    sim.retry(async |chats| chats.get(chat).add(number, turn.clone()).await)
                         .await;
                 };
                 tokio::join!(biased; sim.inject_random_faults(Duration::from_secs(2)), call);

@@ -8,7 +8,7 @@ use greenroom::cluster::ClusterError;
 use greenroom::codec::{CodecError, Stored};
 use greenroom::durable::{
     Change, CommandError, DurableConfig, DurableEntity, EntityRef, FeedItem, Projection, Schedule,
-    StepError, TaskError, TaskState, Update,
+    StepError, TaskOutcome, TaskState, Update,
 };
 use greenroom::prelude::*;
 use greenroom::testkit::{ClusterFault, SimulatedCluster, Simulation};
@@ -56,15 +56,15 @@ impl First {
     }
 
     #[message]
-    fn plan(&self, name: String, note: String, ctx: &mut EntityContext<Self>) {
+    fn plan(&self, name: String, ctx: &mut EntityContext<Self>) {
         ctx.set_timer(&name, Schedule::after(HOUR)).add(1, 1);
-        ctx.run(&name).hang().then().ended(note);
+        ctx.run_named(&name).hang().then().ended();
     }
 
     /// Each task replaces the one before.
     #[message]
     fn wait(&self, times: u64, ctx: &mut EntityContext<Self>) {
-        (0..times).for_each(|_| _ = ctx.run("wait").hang());
+        (0..times).for_each(|_| _ = ctx.replace_task("wait").hang());
     }
 
     #[task]
@@ -73,9 +73,7 @@ impl First {
     }
 
     #[message]
-    fn ended(&self, note: String, outcome: Result<(), TaskError>) {
-        drop((note, outcome));
-    }
+    fn ended(&self, _outcome: TaskOutcome<()>) {}
 }
 
 /// It uses another letter, and also counts the events.
@@ -359,16 +357,13 @@ fn an_operators_deletion_has_the_effects_of_a_handlers() {
             .await
             .unwrap();
 
-        // The cancellations of the last one do not fit into one commit.
-        for (key, note_len) in [("handler", 0), ("operator", 0), ("large", 400_000)] {
+        for key in ["handler", "operator"] {
             add(sim, key, 1, 100).await;
             add(sim, key, 1, 5).await;
 
             let text = entity::<First>(sim, key).await;
             for name in ["a", "b", "c"] {
-                text.plan(name.to_owned(), "x".repeat(note_len))
-                    .await
-                    .unwrap();
+                text.plan(name.to_owned()).await.unwrap();
             }
 
             assert_error(
@@ -380,6 +375,13 @@ fn an_operators_deletion_has_the_effects_of_a_handlers() {
                 "handler" => text.close().await.unwrap(),
                 _ => runtime.delete_entity("texts", key, true).await.unwrap(),
             }
+
+            let tasks = runtime.pending_tasks(10).await.unwrap();
+            assert_eq!(tasks.len(), 3, "the tasks continue");
+            for task in tasks {
+                assert_eq!(runtime.cancel_task(&task.id).await, Ok(true));
+            }
+            sim.settle().await;
 
             assert_error(
                 runtime.delete_entity("texts", key, true).await,
@@ -417,7 +419,8 @@ fn inspection_tells_when_it_leaves_out_tasks() {
             assert_eq!((info.tasks.len(), info.is_truncated), (1_000, is_truncated));
         }
 
-        text.close().await.unwrap();
+        let last = runtime.pending_tasks(1).await.unwrap().remove(0);
+        assert_eq!(runtime.cancel_task(&last.id).await, Ok(true));
     });
 }
 

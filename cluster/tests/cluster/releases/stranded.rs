@@ -2,7 +2,7 @@
 
 use futures::future::join;
 use greenroom::cluster::Retired;
-use greenroom::durable::{Schedule, TaskError};
+use greenroom::durable::{Schedule, TaskOutcome};
 use greenroom::prelude::*;
 use greenroom::saga::{SagaDefinition, SagaName, StepError};
 use greenroom::testkit::ClusterFault;
@@ -31,7 +31,7 @@ macro_rules! release {
 
                 #[message]
                 fn buy(&self, ctx: &mut EntityContext<Self>) {
-                    ctx.run("payment").$charge().then().$ended();
+                    ctx.run_named("payment").$charge().then().$ended();
                     ctx.start_saga(ORDERS, ctx.key(), &()).then().$ended();
                 }
 
@@ -48,8 +48,8 @@ macro_rules! release {
                 }
 
                 #[message $c]
-                fn $ended(&self, outcome: Result<(), TaskError>, ctx: &mut EntityContext<Self>) {
-                    *ctx.state_mut() += 10 * u32::from(outcome.is_ok());
+                fn $ended(&self, outcome: TaskOutcome<()>, ctx: &mut EntityContext<Self>) {
+                    *ctx.state_mut() += 10 * u32::from(outcome == TaskOutcome::Done(()));
                 }
 
                 #[message]

@@ -153,7 +153,7 @@ impl Account {
             ctx.persist((u64::MAX, MARKUP.to_owned()));
         }
         ctx.send::<Self>("closed").receive();
-        ctx.run("receipt").mail();
+        ctx.run_named("receipt").mail();
     }
 
     #[task]

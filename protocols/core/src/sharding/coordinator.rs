@@ -24,6 +24,7 @@ use greenroom_machine::Machine;
 use super::config::{ShardingConfig, long_poll_timeout};
 use super::hashing::hash;
 use super::message::{LeaseGrant, LeaseRenewal};
+use super::pause::Pause;
 use super::rebalance::{Assignment, WeightedNode, rebalance_partitions};
 use super::shard_map::{Owner, ShardMap, ShardMapCommand};
 use crate::Health;
@@ -78,6 +79,8 @@ pub enum Input<N> {
     Assigned,
     /// The command from [`Output::RecordLease`] has been committed to the log.
     LeaseRecorded,
+    /// An operator has changed the pause in the log. The next grants pass it on.
+    PauseChanged(Pause),
 }
 
 /// An output of [`ShardCoordinator`].
@@ -582,6 +585,7 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
                 unhosted_types: self.unhosted_types.clone(),
                 digest: node.digest,
                 live_nodes: Vec::new(),
+                pause: self.shard_map.pause(),
             };
 
             grants.push((name.clone(), grant));
@@ -614,6 +618,7 @@ impl<N: Clone + Ord + Hash> Machine for ShardCoordinator<N> {
             Input::RenewLease(node, renewal) => self.handle_renewal(now, node, renewal),
             Input::Assigned => self.handle_assigned(),
             Input::LeaseRecorded => self.handle_lease_recorded(),
+            Input::PauseChanged(pause) => self.shard_map.pause = pause,
         }
 
         self.advance(now);

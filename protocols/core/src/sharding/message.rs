@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::pause::Pause;
 use crate::Health;
 
 /// A lease renewal request, which a region sends repeatedly to the coordinator. It also reports the
@@ -84,6 +85,9 @@ pub struct LeaseGrant<N> {
     /// The nodes known to the coordinator whose leases may still be valid, each with whether it is
     /// impaired. Empty if `owners` is, to keep idle grants small.
     pub live_nodes: Vec<(N, bool)>,
+    /// Whether work is paused.
+    #[serde(default, skip_serializing_if = "Pause::is_default")]
+    pub pause: Pause,
 }
 
 impl<N> Default for LeaseGrant<N> {
@@ -97,6 +101,7 @@ impl<N> Default for LeaseGrant<N> {
             unhosted_types: BTreeSet::new(),
             digest: 0,
             live_nodes: Vec::new(),
+            pause: Pause::default(),
         }
     }
 }

@@ -7,6 +7,7 @@ use greenroom_machine::Machine;
 
 use super::config::{ShardingConfig, local_lease_duration, long_poll_timeout, renewal_timeout};
 use super::message::{LeaseGrant, LeaseRenewal, OwnerChanges};
+use super::pause::Pause;
 use super::shard_map::Owner;
 use crate::Health;
 
@@ -34,6 +35,8 @@ pub struct ShardRegion<N> {
     /// The actor types whose shards no node can take.
     unhosted_types: BTreeSet<String>,
     live_nodes: Vec<(N, bool)>,
+    /// `None` before the first grant.
+    pause: Option<Pause>,
     /// The next lease renewal request to send to the shard coordinator.
     renewal: LeaseRenewal,
     /// The sequence number of the latest renewal.
@@ -81,8 +84,8 @@ pub enum RegionOutput {
     /// Stop the actors of all local shards immediately. The lease has expired, so other nodes may
     /// own them.
     Evict,
-    /// Look up shard owners and [moves](ShardRegion::is_moving) again. The owners, the moves or the
-    /// unhosted actor types have changed, or the lease has become valid again.
+    /// Look up shard owners and [moves](ShardRegion::is_moving) again. The owners, the moves, the
+    /// pause or the unhosted actor types have changed, or the lease has become valid again.
     RefreshRoutes,
 }
 
@@ -108,6 +111,7 @@ impl<N: Clone + Ord> ShardRegion<N> {
             moves: BTreeMap::new(),
             unhosted_types: BTreeSet::new(),
             live_nodes: Vec::new(),
+            pause: None,
             renewal,
             last_seq: 0,
             unanswered: Vec::new(),
@@ -151,6 +155,12 @@ impl<N: Clone + Ord> ShardRegion<N> {
     #[must_use]
     pub fn live_nodes(&self) -> &[(N, bool)] {
         &self.live_nodes
+    }
+
+    /// Returns the pause of the latest grant, or `None` before the first.
+    #[must_use]
+    pub const fn pause(&self) -> Option<Pause> {
+        self.pause
     }
 
     /// Returns the actor types whose owners are known.
@@ -248,6 +258,7 @@ impl<N: Clone + Ord> ShardRegion<N> {
         let needs_refresh = grant.version != self.renewal.version
             || grant.moves != self.moves
             || grant.unhosted_types != self.unhosted_types
+            || Some(grant.pause) != self.pause
             || !grant.owners.is_empty()
             || now >= self.lease_expiry;
 
@@ -258,6 +269,7 @@ impl<N: Clone + Ord> ShardRegion<N> {
         self.renewal.version = grant.version;
         self.renewal.seen_digest = grant.digest;
         self.moves = grant.moves;
+        self.pause = Some(grant.pause);
         self.unhosted_types = grant.unhosted_types;
 
         if !grant.owners.is_empty() {

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::message::OwnerChanges;
+use super::pause::{Pause, PauseReason};
 
 /// The owner of each shard, the current coordinator's epoch, and the longest lease. This is the
 /// state machine of a replicated log.
@@ -19,6 +20,8 @@ pub struct ShardMap<N> {
     /// The owners of each actor type that has been assigned, indexed by shard number.
     owners: BTreeMap<String, Vec<Owner<N>>>,
     longest_lease: Duration,
+    #[serde(default, skip_serializing_if = "Pause::is_default")]
+    pub(super) pause: Pause,
 }
 
 /// The node that owns a shard, with the fencing token of its ownership.
@@ -31,7 +34,7 @@ pub struct Owner<N> {
     pub epoch: u64,
 }
 
-/// A command that a coordinator applies to a [`ShardMap`].
+/// A command that a coordinator or an operator applies to a [`ShardMap`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ShardMapCommand<N> {
     /// Starts a new coordinator epoch. Commands from earlier epochs are rejected from then on.
@@ -41,6 +44,10 @@ pub enum ShardMapCommand<N> {
     Assign(u64, BTreeMap<String, BTreeMap<u32, N>>),
     /// Sets the [longest lease](ShardMap::longest_lease) as the coordinator of this epoch.
     RecordLease(u64, Duration),
+    /// [Pauses](Pause) the work of all nodes.
+    Pause,
+    /// Ends the pause at this wall time, in milliseconds since the Unix epoch.
+    Resume(u64),
 }
 
 /// The reason why a [`ShardMapCommand`] was rejected.
@@ -79,6 +86,12 @@ impl<N: Clone + Ord> ShardMap<N> {
         self.longest_lease
     }
 
+    /// Returns whether work is paused.
+    #[must_use]
+    pub const fn pause(&self) -> Pause {
+        self.pause
+    }
+
     /// Applies `command` and returns the current coordinator epoch.
     ///
     /// # Errors
@@ -95,6 +108,8 @@ impl<N: Clone + Ord> ShardMap<N> {
             }
             ShardMapCommand::Assign(_, owners) => self.assign(owners)?,
             ShardMapCommand::RecordLease(_, duration) => self.longest_lease = duration,
+            ShardMapCommand::Pause => _ = self.pause.reason.get_or_insert(PauseReason::Operator),
+            ShardMapCommand::Resume(wall_time) => self.pause.resume(wall_time),
         }
 
         Ok(self.coordinator_epoch)
@@ -102,8 +117,12 @@ impl<N: Clone + Ord> ShardMap<N> {
 
     /// Raises the version, the coordinator's epoch and every owner's epoch to at least `floor`.
     /// Call it when the map is recovered from an old copy, whose successors may have issued higher
-    /// epochs.
+    /// epochs. They may also have done its pending work, so that is [paused](Pause).
     pub fn raise_epochs(&mut self, floor: u64) {
+        if floor > self.coordinator_epoch {
+            self.pause.reason = Some(PauseReason::Restore);
+        }
+
         self.coordinator_epoch = self.coordinator_epoch.max(floor);
         self.version = self.version.max(floor);
         for owner in self.owners.values_mut().flatten() {
@@ -173,6 +192,7 @@ impl<N> Default for ShardMap<N> {
             version: 0,
             owners: BTreeMap::new(),
             longest_lease: Duration::ZERO,
+            pause: Pause::default(),
         }
     }
 }

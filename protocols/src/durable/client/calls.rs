@@ -60,12 +60,14 @@ pub struct Call<R> {
 }
 
 /// The call of a saga's step.
+#[derive(Clone)]
 pub(crate) struct StepCall {
     /// `None` if the call has been polled.
     unsent: Option<Unsent>,
     step: StepId,
 }
 
+#[derive(Clone)]
 struct Unsent {
     entity_type: &'static str,
     target: Target,
@@ -98,6 +100,7 @@ impl EntityRuntime {
     /// Returns a handle to the entities of type `E`, whether or not this node hosts them.
     #[must_use]
     pub fn entities<E: DurableEntity>(&self) -> DurableEntities<E> {
+        self.add_client(E::NAME, migrate_reply::<E>);
         DurableEntities::new(self)
     }
 }

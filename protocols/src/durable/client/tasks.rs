@@ -4,26 +4,34 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use greenroom::codec::CodecError;
 use serde::{Deserialize, Serialize};
 
 use crate::durable::attempt::TaskState;
 use crate::durable::error::CommandError;
 use crate::durable::runtime::EntityRuntime;
+use crate::durable::runtime::resend::Target;
 use crate::durable::sagas::TYPE_PREFIX;
 use crate::durable::store::Scan;
-use crate::durable::store::records::{EntityKeys, Position, Queued, ShardKey, decode, saga_starts};
+use crate::durable::store::records::{
+    EntityKeys, MessageId, Position, Queued, ShardKey, decode, saga_starts,
+};
 use crate::durable::store::task_records::{TaskKey, TaskSummary};
-use crate::durable::wire::{Message, Messages, Refusal};
+use crate::durable::wire::{
+    DEFAULT_TIMEOUT, Message, Messages, Refusal, Request, TaskAction, TaskRequest,
+};
 
 /// A task in the store. Times are in milliseconds since the Unix epoch.
 ///
-/// See `docs/protocols/durable.md#tasks`.
+/// See `docs/protocols/tasks.md`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TaskInfo {
+    /// Identifies the task in the cluster. It ends with `entity`.
+    pub id: String,
     /// The type and the key of its entity, as `type/key`.
     pub entity: String,
-    /// The name that the entity has given it.
+    /// See [`Task::name`](crate::durable::Task::name).
     pub name: String,
     /// The name of its method.
     pub kind: String,
@@ -46,21 +54,35 @@ pub struct TaskInfo {
 impl TaskInfo {
     fn decode(entity_type: &str, value: &[u8]) -> Result<Self, Refusal> {
         let task: TaskSummary = decode(value)?;
-        let is_pending = task.state == TaskState::Pending;
+        let entity = format!("{entity_type}/{}", task.entity);
 
         Ok(Self {
-            entity: format!("{entity_type}/{}", task.entity),
-            idempotency_key: task.idempotency_key(entity_type),
+            id: format!("{}@{entity}", task.position.id),
+            entity,
+            idempotency_key: task.idempotency_key(),
             name: task.name,
             kind: task.kind.to_string(),
             state: task.state,
             started_at_ms: task.started_at,
-            due_at_ms: is_pending.then_some(task.position.due),
-            ended_at_ms: (!is_pending).then_some(task.position.due),
+            due_at_ms: (task.state == TaskState::Pending).then_some(task.position.due),
+            ended_at_ms: task.state.has_ended().then_some(task.position.due),
             attempts: task.attempts,
             error: task.error,
         })
     }
+}
+
+/// Splits a [`TaskInfo::id`] into the ID in its shard, and the type and the key of its entity.
+fn parse_id(text: &str) -> Option<(MessageId, &str, &str)> {
+    let (numbers, entity) = text.split_once('@')?;
+    let (generation, counter) = numbers.split_once('-')?;
+    let (entity_type, key) = entity.split_once('/')?;
+
+    let id = MessageId {
+        generation: generation.parse().ok()?,
+        counter: counter.parse().ok()?,
+    };
+    Some((id, entity_type, key))
 }
 
 impl EntityRuntime {
@@ -98,23 +120,93 @@ impl EntityRuntime {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn failing_tasks(&self, limit: usize) -> Result<Vec<TaskInfo>, CommandError> {
-        self.failing_tasks_boxed(limit).await
+        self.list_tasks(TaskKey::failing(), limit).await
     }
 
-    fn failing_tasks_boxed(
+    /// Like [`failing_tasks`](Self::failing_tasks), for all tasks that have not ended.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store or the shard coordinator is unavailable.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn pending_tasks(&self, limit: usize) -> Result<Vec<TaskInfo>, CommandError> {
+        self.list_tasks(TaskKey::all(), limit).await
+    }
+
+    /// Makes the task `id` due now, if it is parked or waits for its next attempt. Returns `false`
+    /// if it has ended.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `id` is not that of a [`TaskInfo`], or the task's entity is unavailable.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the task may or may not be retried.
+    pub async fn retry_task(&self, id: &str) -> Result<bool, CommandError> {
+        self.control_task(id, TaskAction::Retry).await
+    }
+
+    /// Cancels the task `id`, like [`cancel_task`](crate::durable::EntityContext::cancel_task) in a
+    /// handler. Returns `false` if it has ended.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`retry_task`](Self::retry_task).
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the task may or may not be cancelled.
+    pub async fn cancel_task(&self, id: &str) -> Result<bool, CommandError> {
+        self.control_task(id, TaskAction::Cancel).await
+    }
+
+    fn control_task<'a>(
+        &'a self,
+        id: &'a str,
+        action: TaskAction,
+    ) -> BoxFuture<'a, Result<bool, CommandError>> {
+        Box::pin(async move {
+            let (id, entity_type, key) = parse_id(id).ok_or_else(|| {
+                let text = format!("{id:?} is not the ID of a task, such as 7-42@carts/ann");
+                CommandError::Invalid(CodecError::new(text))
+            })?;
+
+            // Sagas take other requests, and have no tasks.
+            let is_known = self.entity_types().await?.contains(entity_type);
+            if !is_known || entity_type.starts_with(TYPE_PREFIX) {
+                return Ok(false);
+            }
+
+            let target = Target {
+                runtime: Some(self.clone()),
+                key: Ok(key.into()),
+            };
+            let task = TaskRequest { id, action };
+            let request = |_: &_, _, reply| Request::ControlTask(Box::new(task), reply);
+            target.call(entity_type, DEFAULT_TIMEOUT, request).await
+        })
+    }
+
+    /// Lists the tasks whose records have `keys`, in all shards.
+    fn list_tasks(
         &self,
+        keys: Range<Vec<u8>>,
         limit: usize,
     ) -> BoxFuture<'_, Result<Vec<TaskInfo>, CommandError>> {
         Box::pin(async move {
             let mut tasks = Vec::new();
             for entity_type in self.entity_types().await? {
-                for (shard, _) in self.first_keys(&entity_type, TaskKey::failing()).await? {
+                for (shard, _) in self.first_keys(&entity_type, keys.clone()).await? {
                     let room = limit - tasks.len();
                     if room == 0 {
                         return Ok(tasks);
                     }
 
-                    let scans = vec![Scan::new(shard, TaskKey::failing(), room)];
+                    let scans = vec![Scan::new(shard, keys.clone(), room)];
                     tasks.extend(self.read_tasks(&entity_type, scans, room).await?);
                 }
             }

@@ -14,10 +14,6 @@ use crate::host::retry_delay;
 /// The number of items that are read first. It is small, because their size is not known yet.
 const FIRST_PAGE_LEN: usize = 4;
 
-/// How long a caller is kept at least. The engine cannot see whether it still waits, so after this
-/// time it may be dropped, and then asks again.
-const MIN_WAIT: Duration = Duration::from_secs(1);
-
 /// The first handled item whose progress waits for the timer.
 #[derive(Clone, Copy)]
 pub(crate) struct Unsaved {
@@ -27,22 +23,15 @@ pub(crate) struct Unsaved {
 }
 
 /// A caller that waits for the projection.
-struct Caller {
-    /// The uptime at which it has asked.
-    since: Duration,
-    reply: Response<()>,
+pub(crate) struct Caller {
+    /// The uptime at which it gives up. Asking `reply` whether it has would take a lock.
+    pub(crate) deadline: Duration,
+    pub(crate) reply: Response<()>,
 }
 
 impl Caller {
-    const fn new(now: Now, reply: Response<()>) -> Self {
-        Self {
-            since: now.uptime,
-            reply,
-        }
-    }
-
-    fn may_be_dropped(&self, now: Now) -> bool {
-        now.uptime.saturating_sub(self.since) >= MIN_WAIT
+    fn has_left(&self, now: Now) -> bool {
+        self.deadline <= now.uptime
     }
 }
 
@@ -147,24 +136,23 @@ impl Cursor {
 
 // The callers that wait.
 impl Cursor {
-    /// Keeps `reply` until [`answer_waiters`](Self::answer_waiters) has an answer for `offset`.
+    /// Keeps `caller` until [`answer_waiters`](Self::answer_waiters) has an answer for `offset`.
     pub(crate) fn add_waiter(
         &mut self,
         now: Now,
         offset: u64,
-        reply: Response<()>,
+        caller: Caller,
         effects: &mut Effects,
     ) {
         // Searching only before the list grows keeps the cost per caller constant.
         if self.waiters.len() == self.waiters.capacity() {
-            let is_old = |waiter: &mut OffsetWaiter| waiter.caller.may_be_dropped(now);
-            for waiter in self.waiters.extract_if(.., is_old) {
+            let has_left = |waiter: &mut OffsetWaiter| waiter.caller.has_left(now);
+            for waiter in self.waiters.extract_if(.., has_left) {
                 effects.push(Action::DropReply(waiter.caller.reply));
             }
             self.waiters.reserve(self.waiters.len());
         }
 
-        let caller = Caller::new(now, reply);
         self.waiters.push(OffsetWaiter { offset, caller });
     }
 
@@ -186,17 +174,14 @@ impl Cursor {
         self.waiters = waiters;
     }
 
-    /// Keeps `reply` until the running round has ended.
-    pub(crate) fn add_pauser(&mut self, now: Now, reply: Response<()>, effects: &mut Effects) {
+    /// Keeps `caller` until the running round has ended.
+    pub(crate) fn add_pauser(&mut self, now: Now, caller: Caller, effects: &mut Effects) {
         debug_assert!(self.is_running, "only the end of a round answers a pauser");
-        for pauser in self
-            .pausers
-            .extract_if(.., |pauser| pauser.may_be_dropped(now))
-        {
+        for pauser in self.pausers.extract_if(.., |pauser| pauser.has_left(now)) {
             effects.push(Action::DropReply(pauser.reply));
         }
 
-        self.pausers.push(Caller::new(now, reply));
+        self.pausers.push(caller);
     }
 
     pub(crate) fn take_pausers(&mut self) -> Vec<Response<()>> {
@@ -300,23 +285,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn callers_of_a_hung_projection_are_kept_for_a_while_but_do_not_pile_up() {
+    fn callers_are_kept_until_their_deadlines_but_do_not_pile_up() {
         let mut cursor = Cursor::new(StoredCursor::default());
         cursor.is_running = true;
         let mut effects = Effects::default();
 
-        // 100 callers of each kind in `MIN_WAIT`.
-        for count in 1..=5_000 {
-            let uptime = MIN_WAIT / 100 * count as u32;
+        // One caller of each kind per second, who waits for 100 s.
+        for second in 1..=5_000 {
+            let uptime = Duration::from_secs(second as u64);
             let now = Now { uptime, wall: 0 };
-            cursor.add_waiter(now, 1, Response::ignored(), &mut effects);
-            cursor.add_pauser(now, Response::ignored(), &mut effects);
+            let caller = || Caller {
+                deadline: uptime + Duration::from_secs(100),
+                reply: Response::ignored(),
+            };
+            cursor.add_waiter(now, 1, caller(), &mut effects);
+            cursor.add_pauser(now, caller(), &mut effects);
 
-            assert!((count.min(100)..=400).contains(&cursor.waiters.len()));
-            assert_eq!(cursor.pausers.len(), count.min(100));
-
-            let kept = cursor.waiters.len() + cursor.pausers.len();
-            assert_eq!(kept + effects.actions.len(), 2 * count);
+            let waiters = cursor.waiters.iter();
+            let waiting = waiters.filter(|waiter| !waiter.caller.has_left(now));
+            assert_eq!(waiting.count(), second.min(100));
+            assert!(cursor.waiters.len() <= 400);
+            assert_eq!(cursor.pausers.len(), second.min(100));
         }
     }
 }

@@ -44,9 +44,12 @@ const UNAVAILABLE_BACKOFF: Backoff =
 const OVERLOAD_BACKOFF: Backoff =
     Backoff::constant(Duration::from_millis(667)).jitter(Jitter::Equal);
 
-/// The number of such delays in a row that count as one failure. Entities that wait for room in
-/// each other's backlogs would otherwise wait forever.
-const OVERLOADS_PER_FAILURE: u32 = 40;
+/// The number of full backlogs that wait for each other from which they must form a cycle.
+///
+/// Each refusal has one hop more than the backlog that has caused it. So the count stays small in a
+/// chain that ends at a slow or unavailable recipient, and rises without end in a deadlock, like a
+/// distance in RIP (RFC 2453). A message in a deadlock can never fit, so it fails.
+const DEADLOCK_HOPS: u32 = 40;
 
 /// How many times `max_backlog` can be parked. It only bounds the memory.
 const PARKED_FACTOR: usize = 4;
@@ -72,20 +75,9 @@ struct Channel {
     ticket: u64,
     /// The failures of the first message.
     failures: u32,
-    /// How often the first message has found no room in its recipient's backlog.
-    overloads: u32,
+    /// The [hops](DEADLOCK_HOPS) of the last refusal, or 0 if it had another cause.
+    hops: u32,
     is_parked: bool,
-}
-
-impl Channel {
-    /// Notes that the first message has found no room, and returns the refusal that this counts as.
-    fn count_overload(&mut self, error: String) -> Refusal {
-        self.overloads += 1;
-        match self.overloads % OVERLOADS_PER_FAILURE {
-            0 => Refusal::Failed(error),
-            _ => Refusal::Overloaded(error),
-        }
-    }
 }
 
 #[derive(Debug)]
@@ -120,6 +112,8 @@ struct SenderShare {
     messages: usize,
     channels: usize,
     virtual_time: u64,
+    /// The [hops](DEADLOCK_HOPS) of the last receipt for any of its channels.
+    hops: u32,
 }
 
 /// What waits for the recipients in one partition.
@@ -133,8 +127,8 @@ struct Backlog {
     parked_timers: usize,
     /// The turns of timers in the lanes.
     ready_timers: usize,
-    /// Whether the recipient of the last batch was unavailable.
-    is_unavailable: bool,
+    /// The [hops](DEADLOCK_HOPS) of the last receipt.
+    hops: u32,
 }
 
 /// The messages that are sent to one recipient in one request.
@@ -264,7 +258,7 @@ impl MessageDispatcher {
             queue: VecDeque::from([pending]),
             ticket,
             failures: 0,
-            overloads: 0,
+            hops: 0,
             is_parked,
         };
         self.channels.insert(Arc::clone(&route), channel);
@@ -309,7 +303,6 @@ impl MessageDispatcher {
         let sender = backlog.senders.get_mut(&route.sender)?;
 
         channel.failures = 0;
-        channel.overloads = 0;
         self.cached_size -= cached_size(&pending);
 
         match route.timer {
@@ -381,11 +374,12 @@ impl MessageDispatcher {
         self.make_ready(Ready::Channel(turn));
     }
 
-    /// Returns whether a message may be added to `route`, with the limits multiplied by `factor`.
+    /// Returns `None` if a message may be added to `route`, with the limits multiplied by `factor`.
+    /// Otherwise returns the [hops](DEADLOCK_HOPS) of the messages that take the room.
     ///
     /// A channel has half of its sender's share, so one that is parked leaves room for the others.
     /// Parked channels have a backlog of their own, so they hold up no other sender.
-    pub(crate) fn has_room(&self, route: &Route, factor: usize) -> bool {
+    pub(crate) fn blockage(&self, route: &Route, factor: usize) -> Option<u32> {
         let limit = self.config.max_backlog.saturating_mul(factor);
         let channel = self.channels.get(route);
         let backlog = &self.backlogs[self.partitions.of_recipient(&route.to)];
@@ -396,13 +390,16 @@ impl MessageDispatcher {
             backlog.messages - backlog.parked_messages
         };
         let share = backlog.senders.get(&route.sender);
-        let of_sender = share.map_or(0, |share| share.messages);
-        let of_channel = channel.map_or(0, |channel| channel.queue.len());
 
-        total < limit
-            && backlog.parked_messages < limit.saturating_mul(PARKED_FACTOR)
-            && of_sender < limit.div_ceil(10)
-            && of_channel < limit.div_ceil(20)
+        if let Some(channel) = channel.filter(|channel| channel.queue.len() >= limit.div_ceil(20)) {
+            Some(channel.hops)
+        } else if let Some(share) = share.filter(|share| share.messages >= limit.div_ceil(10)) {
+            Some(share.hops)
+        } else if backlog.parked_messages >= limit.saturating_mul(PARKED_FACTOR) {
+            Some(0)
+        } else {
+            (total >= limit).then_some(backlog.hops)
+        }
     }
 
     /// Returns whether any message or due timer of `sender` is undelivered.
@@ -420,11 +417,6 @@ impl MessageDispatcher {
     pub(crate) fn has_parked(&self, sender: &str) -> bool {
         let mut channels = self.channels.iter();
         channels.any(|(route, channel)| channel.is_parked && *route.sender == *sender)
-    }
-
-    /// Returns whether the last batch to the partition of `to` found its recipient unavailable.
-    pub(crate) fn is_unavailable(&self, to: &Address) -> bool {
-        self.backlogs[self.partitions.of_recipient(to)].is_unavailable
     }
 
     /// Returns how many due timers to read from `partition`. Those that wait for a slow entity or
@@ -562,12 +554,15 @@ impl MessageDispatcher {
             self.settle(now, turn, sent, receipt, &mut settlements);
         }
 
-        self.backlogs[batch.link.path.to].is_unavailable = is_unavailable;
         self.lane(&batch.link.to, batch.link.path).in_flight -= 1;
 
         // The channels without a receipt return to the front of the link, in the same order.
+        let unanswered: Vec<_> = channels.map(|(turn, _)| turn).collect();
+        for turn in unanswered.iter().filter(|_| is_unavailable) {
+            self.set_hops(turn, 0);
+        }
         let link = self.links.entry(batch.link.clone()).or_default();
-        for (turn, _) in channels.rev() {
+        for turn in unanswered.into_iter().rev() {
             link.waiting.push_front(turn);
         }
 
@@ -591,6 +586,21 @@ impl MessageDispatcher {
         self.links.get(id).map_or(0, |link| link.outages)
     }
 
+    fn set_hops(&mut self, turn: &Turn, hops: u32) {
+        if turn.route.timer.is_some() {
+            return;
+        }
+
+        let backlog = &mut self.backlogs[turn.path.to];
+        backlog.hops = hops;
+        if let Some(share) = backlog.senders.get_mut(&turn.route.sender) {
+            share.hops = hops;
+        }
+        if let Some(channel) = self.channels.get_mut(&turn.route) {
+            channel.hops = hops;
+        }
+    }
+
     fn settle(
         &mut self,
         now: Duration,
@@ -611,14 +621,19 @@ impl MessageDispatcher {
             }
         }
 
+        let (hops, refusal) = match refusal {
+            // A timer takes no room in a backlog, so it is never part of a deadlock.
+            Some(Refusal::Backlogged(DEADLOCK_HOPS.., error)) if turn.route.timer.is_none() => {
+                let error = format!("entities wait for room in each other's backlogs: {error}");
+                (0, Some(Refusal::Failed(error)))
+            }
+            Some(Refusal::Backlogged(hops, _)) if handled == 0 => (hops, refusal),
+            refusal => (0, refusal),
+        };
+        self.set_hops(&turn, hops);
+
         let Some(channel) = self.channels.get_mut(&turn.route) else {
             return;
-        };
-        let refusal = match refusal {
-            Some(Refusal::Overloaded(error)) if turn.route.timer.is_none() => {
-                Some(channel.count_overload(error))
-            }
-            refusal => refusal,
         };
 
         match (refusal, sent.into_iter().nth(handled)) {

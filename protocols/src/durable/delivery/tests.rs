@@ -212,7 +212,7 @@ impl Run {
 
     fn add_messages(&mut self) {
         let route = self.random_route();
-        if self.dispatcher.has_room(&route, 2) {
+        if self.dispatcher.blockage(&route, 2).is_none() {
             for _ in 0..=self.rng.random_below(5) {
                 let position = Position::from([0, 1, self.next_id()]);
                 self.insert(&route, position, false);
@@ -321,7 +321,7 @@ impl Run {
         let some = self.rng.random_below(sent as u64) as usize;
         let (handled, refusal) = match self.rng.random_below(10) {
             0..4 => (some, Some(Refusal::failed("poison"))),
-            4 => (some, Some(Refusal::Blocked("full".to_owned()))),
+            4 => (some, Some(Refusal::Backlogged(1, "full".to_owned()))),
             5 => (some, None),
             _ => (sent, None),
         };
@@ -396,7 +396,7 @@ impl Run {
         let limit = self.max_backlog;
         let has_share = of_sender < limit.div_ceil(10) && of_channel < limit.div_ceil(20);
         let has_room = has_share && alike < limit && parked < 4 * limit;
-        assert_eq!(self.dispatcher.has_room(&route, 1), has_room);
+        assert_eq!(self.dispatcher.blockage(&route, 1).is_none(), has_room);
 
         self.coverage.add("full share", u64::from(!has_share));
         let is_full = has_share && !has_room;

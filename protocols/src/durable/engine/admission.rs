@@ -63,7 +63,7 @@ impl Engine {
             timer: None,
         };
         let limit = BacklogLimit::Normal;
-        self.dispatcher.has_room(&route, limit.factor())
+        self.dispatcher.blockage(&route, limit.factor()).is_none()
     }
 
     fn check_backlog(&self, commit: &Commit, limit: BacklogLimit) -> Result<(), Refusal> {
@@ -71,9 +71,9 @@ impl Engine {
             return Ok(());
         }
 
-        let is_full = |route: &&Route| !self.dispatcher.has_room(route, limit.factor());
+        let is_full = |route| Some((route, self.dispatcher.blockage(route, limit.factor())?));
         let mut routes = commit.messages.iter().map(|(route, _)| route);
-        let Some(route) = routes.find(is_full) else {
+        let Some((route, hops)) = routes.find_map(is_full) else {
             return Ok(());
         };
 
@@ -82,12 +82,7 @@ impl Engine {
              parked messages, or raise `max_backlog`",
             self.settings.name, route.sender, route.to
         );
-        // An outage of the recipient must not park the message whose handler waits for it.
-        if limit == BacklogLimit::Doubled && self.dispatcher.is_unavailable(&route.to) {
-            Err(Refusal::Blocked(text))
-        } else {
-            Err(Refusal::Overloaded(text))
-        }
+        Err(Refusal::Backlogged(hops.saturating_add(1), text))
     }
 
     fn check_task_keys(&self, commit: &Commit) -> Result<(), Refusal> {
@@ -110,7 +105,7 @@ impl Engine {
 fn check_space(alarm: Option<String>) -> Result<(), Refusal> {
     match alarm {
         None => Ok(()),
-        Some(reason) => Err(Refusal::Blocked(format!(
+        Some(reason) => Err(Refusal::Overloaded(format!(
             "the store is nearly full: {reason}; enlarge the disk or delete data"
         ))),
     }

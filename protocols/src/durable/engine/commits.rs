@@ -9,7 +9,6 @@ use crate::durable::shard::commit::Commit;
 use crate::durable::shard::context::CommitContext;
 use crate::durable::shard::state::{AwaitedWrite, Ownership, Waiter};
 use crate::durable::store::records::{Position, ShardKey, StoredRetry, encode};
-use crate::durable::task::commits::Progress;
 use crate::durable::wire::Refusal;
 
 impl Engine {
@@ -107,18 +106,11 @@ impl Engine {
     /// Stops the tasks that `commit` cancels, and adds their records, whose size it already has.
     fn stop_cancelled_tasks(&mut self, now: Now, ownership: Ownership, commit: &mut Commit) {
         let size = commit.size;
-        for task in take(&mut commit.cancelled_tasks) {
+        for (task, earlier) in take(&mut commit.cancelled_tasks) {
             let position = task.summary.position;
-            let has_begun = self.tasks.stop(ownership, position, &mut self.effects);
-            let has_failed = task.delay.is_some();
-            // An earlier owner has left no record of the attempt that it may have begun.
-            let is_inherited = position.id.generation != ownership.generation;
+            let progress = earlier.max(self.tasks.progress(ownership, position));
+            self.tasks.stop(ownership, position, &mut self.effects);
 
-            let progress = if has_begun || has_failed || is_inherited {
-                Progress::MayHaveRun
-            } else {
-                Progress::NotStarted
-            };
             let context = self.context(now, ownership);
             context.cancel_task(commit, &task, progress);
         }

@@ -36,7 +36,7 @@ pub(super) use self::projections::undelivered;
 pub(super) use self::reads::{FeedLookup, Lookup, PendingPage};
 pub(super) use self::statistics::Counter;
 use self::statistics::Counters;
-pub(super) use self::tasks::{AttemptResult, Jobs, Lease};
+pub(super) use self::tasks::{AttemptResult, Beginning, Jobs, Lease};
 pub(super) use self::timers::DueEntries;
 pub(super) use self::writes::LostWrites;
 use super::attempt::TaskKind;

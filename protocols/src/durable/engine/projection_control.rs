@@ -1,8 +1,10 @@
 //! The requests that wait for a projection in one shard, or pause, resume, rebuild or remove it.
 
+use std::time::Duration;
+
 use super::Engine;
 use super::projections::undelivered;
-use crate::durable::cursor::progress::Cursor;
+use crate::durable::cursor::progress::{Caller, Cursor};
 use crate::durable::effects::Action;
 use crate::durable::schedule::Now;
 use crate::durable::shard::commit::Commit;
@@ -25,9 +27,13 @@ impl Engine {
         reply: Response<()>,
     ) {
         let name = &*request.name;
+        let remaining = Duration::from_millis(request.remaining);
+        let deadline = now.uptime.saturating_add(remaining);
+        let caller = Caller { deadline, reply };
+
         let result = match request.control {
-            Control::Wait => return self.await_offset(now, ownership, name, feed_end, reply),
-            Control::Pause => return self.pause(now, ownership, name, key, reply),
+            Control::Wait => return self.await_offset(now, ownership, name, feed_end, caller),
+            Control::Pause => return self.pause(now, ownership, name, key, caller),
             Control::Resume => self.change_cursor(now, ownership, name, Cursor::resume),
             Control::CheckRebuild => self.check_rebuild(ownership, name, key),
             Control::Rebuild(generation) => {
@@ -36,7 +42,7 @@ impl Engine {
             Control::CheckRemove => self.check_remove(name),
             Control::Remove => self.remove_cursor(now, ownership, name),
         };
-        self.reply_if_stored(ownership, reply, result);
+        self.reply_if_stored(ownership, caller.reply, result);
     }
 
     /// Sends `result` once the writes of the shard are durable.
@@ -70,11 +76,11 @@ impl Engine {
         ownership: Ownership,
         name: &str,
         feed_end: Option<u64>,
-        reply: Response<()>,
+        caller: Caller,
     ) {
         let end = match self.shards.owned(ownership) {
             Ok(shard) => shard.feed().end,
-            Err(refusal) => return self.effects.push(Action::Reply(reply, Err(refusal))),
+            Err(refusal) => return self.effects.push(Action::Reply(caller.reply, Err(refusal))),
         };
         let offset = feed_end.map_or(end, |feed_end| feed_end.min(end));
 
@@ -83,12 +89,12 @@ impl Engine {
         let problem = match cursor.filter(|_| is_running) {
             None => "does not run on the entity's node".to_owned(),
             Some(cursor) if cursor.has_reached(offset) => {
-                return self.effects.push(Action::Reply(reply, Ok(())));
+                return self.effects.push(Action::Reply(caller.reply, Ok(())));
             }
             Some(cursor) if cursor.stored.is_paused => "is paused".to_owned(),
             Some(cursor) => match &cursor.stored.error {
                 Some(error) => format!("is failing: {error}"),
-                None => return cursor.add_waiter(now, offset, reply, &mut self.effects),
+                None => return cursor.add_waiter(now, offset, caller, &mut self.effects),
             },
         };
 
@@ -96,30 +102,23 @@ impl Engine {
         let entity_type = &self.settings.name;
         let text = format!("the projection {name:?} of {entity_type:?} {problem}");
         let refusal = Refusal::Unavailable(text);
-        self.effects.push(Action::Reply(reply, Err(refusal)));
+        self.effects.push(Action::Reply(caller.reply, Err(refusal)));
     }
 
     /// Answers once no handler runs, and the messages of the projection's `sender` are delivered.
-    fn pause(
-        &mut self,
-        now: Now,
-        ownership: Ownership,
-        name: &str,
-        sender: &str,
-        reply: Response<()>,
-    ) {
+    fn pause(&mut self, now: Now, ownership: Ownership, name: &str, sender: &str, caller: Caller) {
         let paused = self.change_cursor(now, ownership, name, Cursor::pause);
         if paused.is_ok()
             && let Some(cursor) = self.projections.cursor_mut(ownership.shard, name)
             && cursor.is_running()
         {
-            return cursor.add_pauser(now, reply, &mut self.effects);
+            return cursor.add_pauser(now, caller, &mut self.effects);
         }
 
         let result = paused
             .and_then(|()| self.check_delivered(ownership, name))
             .and_then(|()| self.check_no_messages(ownership, name, sender));
-        self.reply_if_stored(ownership, reply, result);
+        self.reply_if_stored(ownership, caller.reply, result);
     }
 
     /// Applies an operator's `change` to the cursor, and stores that.

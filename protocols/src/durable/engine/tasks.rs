@@ -1,17 +1,17 @@
 //! The transitions of the task runner: which tasks to read and to attempt, and their permits.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::Engine;
 use crate::durable::effects::Action;
 use crate::durable::schedule::Now;
-use crate::durable::shard::commit::TaskChange;
+use crate::durable::shard::commit::{Commit, Progress, TaskChange};
 use crate::durable::shard::state::Ownership;
-use crate::durable::store::records::Position;
+use crate::durable::store::records::{Position, encode};
 use crate::durable::store::task_records::{StoredTask, TaskKey, TaskSummary};
-use crate::durable::task::table::{Job, LaneRead};
-use crate::durable::wire::{Demand, Permit};
+use crate::durable::task::table::{Admission, Job, LaneRead};
+use crate::durable::wire::{Demand, Permit, Refusal};
 
 /// Whether this node has the lease on any shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,6 +26,17 @@ pub(crate) enum AttemptResult {
     Succeeded,
     Failed,
     Interrupted,
+}
+
+/// What the task runner does with a task that has a slot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Beginning {
+    /// It attempts the task once the write with this sequence number is durable.
+    AfterWrite(u64),
+    /// It stores the end of the attempt that an earlier owner has begun.
+    Inherited,
+    /// It stores a later time for the task, which frees the slot.
+    Postponed,
 }
 
 /// What the task runner does next.
@@ -52,6 +63,20 @@ impl Engine {
         self.tasks.interrupt_unleased(epochs, &mut self.effects);
     }
 
+    /// Keeps attempts from beginning in all shards except those that are `released`.
+    pub(crate) fn hold_tasks_except(&mut self, released: BTreeSet<u32>) {
+        self.tasks.hold_except(released);
+    }
+
+    /// Returns whether the end of an attempt in `shard` is not stored yet.
+    pub(crate) fn has_unfinished_attempts(&self, shard: u32) -> bool {
+        self.tasks.has_unfinished(shard)
+    }
+
+    pub(crate) fn interrupt_attempts(&mut self, shard: u32) {
+        self.tasks.interrupt(shard, &mut self.effects);
+    }
+
     /// Drops all attempts, and ends the other jobs.
     pub(crate) fn close_tasks(&mut self) {
         self.tasks.remove_shards(|_| true, &mut self.effects);
@@ -60,6 +85,15 @@ impl Engine {
     /// Returns whether the jobs in the shard of `ownership` should continue.
     pub(crate) fn runs_tasks(&self, ownership: Ownership) -> bool {
         self.tasks.is_open(ownership)
+    }
+
+    /// Notes the attempts that a [`Job::Recover`] has found.
+    pub(crate) fn on_attempts_recovered(
+        &mut self,
+        ownership: Ownership,
+        begun: BTreeSet<Position>,
+    ) {
+        self.tasks.end_recovery(ownership, begun);
     }
 
     /// Notes that `task` may be stored, and after it others of its kind and key.
@@ -103,6 +137,72 @@ impl Engine {
         self.tasks.end_read(read, VecDeque::new(), None, wall_time);
     }
 
+    /// Stores that an attempt of `task` begins, so that the next owner knows of it after a crash.
+    /// Returns `None` and frees the slot if it must not begin.
+    pub(crate) fn begin_attempt(
+        &mut self,
+        now: Now,
+        ownership: Ownership,
+        task: &TaskSummary,
+    ) -> Option<Beginning> {
+        self.admit_task(ownership, task, |this| {
+            let mut commit = Commit::default();
+            commit.put(task.attempt_key(), encode(&task.entity));
+
+            let sequence = this.add_to_write(now, ownership, commit);
+            Beginning::AfterWrite(sequence.expect("only an owned shard admits an attempt"))
+        })
+    }
+
+    /// Like [`begin_attempt`](Self::begin_attempt), for a task that cannot run yet.
+    pub(crate) fn postpone_attempt(
+        &mut self,
+        ownership: Ownership,
+        task: &TaskSummary,
+    ) -> Option<Beginning> {
+        self.admit_task(ownership, task, |_| Beginning::Postponed)
+    }
+
+    fn admit_task(
+        &mut self,
+        ownership: Ownership,
+        task: &TaskSummary,
+        begin: impl FnOnce(&mut Self) -> Beginning,
+    ) -> Option<Beginning> {
+        match self.tasks.admit(ownership, task.position) {
+            Admission::Attempt => Some(begin(self)),
+            Admission::EndInherited => Some(Beginning::Inherited),
+            Admission::Denied => {
+                self.tasks.end_attempt(&task.kind, &task.key);
+                self.tasks.free_slot(&task.kind, &task.key);
+                None
+            }
+        }
+    }
+
+    /// Makes the waiting `task` due now, and returns the sequence number of that write. Returns
+    /// `None` if it is due or running anyway.
+    pub(crate) fn retry_task(
+        &mut self,
+        now: Now,
+        ownership: Ownership,
+        task: &StoredTask,
+    ) -> Result<Option<u64>, Refusal> {
+        self.check_owned(ownership)?;
+
+        let position = task.summary.position;
+        let is_waiting = self.tasks.progress(ownership, position) == Progress::NotStarted;
+        let Some(retried) = task.retried(now.wall).filter(|_| is_waiting) else {
+            return Ok(None);
+        };
+        self.tasks.stop(ownership, position, &mut self.effects);
+
+        let mut commit = Commit::default();
+        commit.delete_task(&task.summary);
+        commit.put_task(Arc::new(retried));
+        self.add_to_write(now, ownership, commit).map(Some)
+    }
+
     /// Returns the permit of an attempt of `task`, which keeps its slot.
     pub(crate) fn on_attempt_ended(&mut self, task: &TaskSummary, result: AttemptResult) {
         self.tasks.end_attempt(&task.kind, &task.key);
@@ -114,7 +214,8 @@ impl Engine {
     }
 
     /// Frees the slot of an attempt of `task`, once its end is durable or its shard is lost.
-    pub(crate) fn on_attempt_stored(&mut self, task: &TaskSummary) {
+    pub(crate) fn on_attempt_stored(&mut self, ownership: Ownership, task: &TaskSummary) {
+        self.tasks.finish(ownership);
         self.tasks.free_slot(&task.kind, &task.key);
     }
 

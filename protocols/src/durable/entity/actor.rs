@@ -75,6 +75,10 @@ impl Actor for EntityActor {
                     let result = Box::pin(self.on_attempt_end(&end)).await;
                     self.respond(reply, result);
                 }
+                Request::ControlTask(request, reply) => {
+                    let result = Box::pin(self.on_task_request(*request)).await;
+                    self.respond(reply, result);
+                }
                 Request::Report(report, reply) => reply.send(self.host.permits.on_report(*report)),
                 Request::AwaitPermits(session, reply) => {
                     self.host.permits.on_await_permits(session, reply);
@@ -105,6 +109,7 @@ impl Actor for EntityActor {
             Request::Project(..) => "Project",
             Request::CleanUp(..) => "CleanUp",
             Request::EndAttempt(..) => "EndAttempt",
+            Request::ControlTask(..) => "ControlTask",
             Request::Report(..) => "Report",
             Request::AwaitPermits(..) => "AwaitPermits",
         }

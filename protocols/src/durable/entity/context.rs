@@ -81,15 +81,13 @@ pub(crate) struct Changes {
     pub(crate) timers: Vec<(String, Option<Body>)>,
     pub(super) task_changes: Option<Box<TaskChanges>>,
     pub(crate) error: Option<Failure>,
-    /// Whether the error is that this node lacks some sagas, which it may be about to start.
-    pub(crate) lacks_sagas: bool,
+    /// Whether the error is that this node lacks a component, which it may be about to start.
+    pub(crate) lacks_component: bool,
 }
 
 impl Scope {
-    /// Records the deletion of the entity, with its timers and tasks.
+    /// Records the deletion of the entity, with its timers.
     pub(super) fn delete(&mut self) {
-        self.cancel_all_tasks();
-
         let changes = self.changes.get_mut();
         let cancellations = self.timers.keys().map(|name| (name.clone(), None));
         changes.timers = cancellations.collect();
@@ -109,12 +107,18 @@ impl Scope {
             .sagas(name)
             .map(|sagas| sagas.input_version());
         if version.is_none() {
-            let mut changes = self.changes.lock();
-            // Only the first error of a command is kept.
-            changes.lacks_sagas |= changes.error.is_none();
-            changes.fail(Failure::message(sagas_not_started(name)));
+            self.changes.lock().lack(sagas_not_started(name));
         }
         version
+    }
+
+    /// Fails the command unless this node can read the replies of the entities `name`.
+    pub(super) fn require_type(&self, name: &str) {
+        if let Some(HostLink { host, .. }) = &self.link
+            && let Err(error) = host.runtime.reply_migration(name)
+        {
+            self.changes.lock().lack(error.to_string());
+        }
     }
 
     pub(super) fn start_saga(&self, name: &str, id: &str, input: Result<Vec<u8>, CodecError>) {
@@ -173,6 +177,13 @@ impl Changes {
         }
     }
 
+    /// Fails the command because this node lacks a component.
+    fn lack(&mut self, error: String) {
+        // Only the first error of a command is kept.
+        self.lacks_component |= self.error.is_none();
+        self.fail(Failure::message(error));
+    }
+
     pub(super) fn fail(&mut self, error: impl Into<Failure>) {
         self.error.get_or_insert_with(|| error.into());
     }
@@ -219,9 +230,14 @@ impl<E: DurableEntity> EntityContext<E> {
         &self.state
     }
 
-    /// Deletes the entity with its events and timers, and cancels its tasks. Its next command finds
-    /// the default state. This command can still send messages and start tasks, but must not change
-    /// the state again.
+    /// Deletes the entity with its events and timers. Its next command finds the default state.
+    /// This command can still send messages and start tasks, but fails if it then changes the state
+    /// or sets a timer.
+    ///
+    /// The entity's tasks, messages and sagas continue, including those of this command. To stop a
+    /// task, [cancel](Self::cancel_task) it. An outcome, or a message to the entity itself, does
+    /// not bring it back, and is logged as a warning instead of being handled. A command from
+    /// anyone else, including a step of such a saga, finds a new entity.
     ///
     /// See `docs/protocols/durable.md#deletion`.
     ///
@@ -231,7 +247,7 @@ impl<E: DurableEntity> EntityContext<E> {
     /// 30 s after their calls have ended.
     ///
     /// One record remains, so that the numbers of the key's events never repeat. It has the bytes
-    /// of the key and 5 to 23 more, plus the store's overhead for a record.
+    /// of the key and about 20 more, plus the store's overhead for a record.
     pub fn delete(&mut self) {
         self.scope.delete();
         self.state = E::State::default();
@@ -339,7 +355,8 @@ impl<E: DurableEntity> EntityContext<E> {
 
 impl<E: DurableEntity<Event = NoEvents>> EntityContext<E> {
     /// Returns the state of an entity without events, to change it. The commit stores all of it,
-    /// unless it is unchanged.
+    /// unless the same is stored already. So a new entity exists from then on, even if its state
+    /// equals the default.
     pub fn state_mut(&mut self) -> &mut E::State {
         self.scope.changes.get_mut().touch();
         &mut self.state
@@ -390,6 +407,11 @@ impl Changes {
         match (target, command) {
             (Ok(OutgoingTarget::Entity(to)), Ok(command)) => {
                 self.messages.push((to, Body::message(command.into())));
+            }
+            (Ok(OutgoingTarget::Timer(_)), _) if self.is_deleted => {
+                self.fail(Failure::message(
+                    "a command cannot set a timer after `delete`",
+                ));
             }
             (Ok(OutgoingTarget::Timer(timer)), Ok(command)) => {
                 let name = timer.name.clone();

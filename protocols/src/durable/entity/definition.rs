@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::context::EntityContext;
 use super::reply_types::ReplyTypes;
-use crate::durable::attempt::{AttemptFuture, StepError, Task, TaskError, TaskKind};
+use crate::durable::attempt::{AttemptFuture, StepError, Task, TaskError, TaskKind, TaskOutcome};
 use crate::durable::wire::shorten;
 
 /// An entity whose state is stored. Implement it with [`entity`](macro@crate::durable::entity).
@@ -50,12 +50,17 @@ pub trait DurableEntity: Sized + Send + 'static {
     /// [`migrate_reply`](Self::migrate_reply). Default: 1.
     ///
     /// The arguments of a task are a command, and its result is a reply. A result that does not fit
-    /// into one commit together with its arguments is not migrated.
+    /// into one commit together with its arguments cannot be migrated, which is an error.
     const REPLY_VERSION: u32 = 1;
 
     /// The stored names of the `#[message]` methods.
     #[doc(hidden)]
     const HANDLERS: &'static [&'static str] = &[];
+
+    /// Whether a deleted entity leaves a record. Without one, its revisions start again, and the
+    /// work that it has started can bring it back.
+    #[doc(hidden)]
+    const KEEPS_MARKS: bool = true;
 
     /// The type of the keys. The text of a key has 1 to 1,024 bytes, and parses to an equal key.
     type Key: Display + FromStr + PartialEq + Clone + Send + Sync + 'static;
@@ -245,15 +250,14 @@ impl EncodedOutcome {
     /// # Errors
     ///
     /// Fails if it has another type.
-    pub fn decode<T: Serialize + DeserializeOwned>(
-        self,
-    ) -> Result<Result<T, TaskError>, CodecError> {
-        match self.result {
-            Err(error) => Ok(Err(error)),
+    pub fn decode<T: Serialize + DeserializeOwned>(self) -> Result<TaskOutcome<T>, CodecError> {
+        let result = match self.result {
+            Err(error) => Err(error),
             // An `Err` has become a refusal, so its type does not matter.
-            Ok(record) if self.is_flattened => Stored::parse(&record)?.decode(),
-            Ok(record) => Stored::parse(&record)?.decode().map(Ok),
-        }
+            Ok(record) if self.is_flattened => Stored::parse(&record)?.decode()?,
+            Ok(record) => Ok(Stored::parse(&record)?.decode()?),
+        };
+        Ok(result.map_or_else(TaskOutcome::from, TaskOutcome::Done))
     }
 }
 

@@ -10,6 +10,7 @@ use super::handler::Origin;
 use crate::durable::engine::BacklogLimit;
 use crate::durable::shard::commit::Commit;
 use crate::durable::shard::state::AwaitedWrite;
+use crate::durable::store::records::Body;
 use crate::durable::wire::Refusal;
 
 /// Below the limit of a remote message, so that a call works alike from every node.
@@ -25,6 +26,12 @@ impl EntityActor {
         finish: impl FnOnce(&Self, &mut Commit, &Output) -> Result<(), Refusal>,
     ) -> Result<Output, Refusal> {
         let mut activation = self.take_activation().await?;
+        if let Origin::Message { body, own_work, .. } = origin
+            && own_work.is_some_and(|id| activation.marks.has_outlived(id))
+        {
+            self.activation = Some(activation);
+            return self.skip(body, finish);
+        }
 
         let link = HostLink {
             host: Arc::clone(&self.host),
@@ -78,6 +85,22 @@ impl EntityActor {
         result
     }
 
+    /// Consumes a message or an outcome without its handler, which would bring the entity back.
+    fn skip(
+        &mut self,
+        body: &Body,
+        finish: impl FnOnce(&Self, &mut Commit, &Output) -> Result<(), Refusal>,
+    ) -> Result<Output, Refusal> {
+        let output = Output {
+            reply: Vec::new(),
+            rejection: None,
+        };
+        self.commit_records(|this, commit| finish(this, commit, &output))?;
+
+        self.host.log_outlived(&self.key, body);
+        Ok(output)
+    }
+
     /// Commits the changes in the scope of `activation`, and answers the polls that wait for them.
     /// `finish` adds to the commit, or prevents it.
     pub(super) fn commit(
@@ -88,7 +111,7 @@ impl EntityActor {
     ) -> Result<(), Refusal> {
         let host = &self.host;
         let mut commit = Commit::default();
-        let mut prepared = activation.prepare(host, &self.shard, &self.key, &mut commit)?;
+        let mut prepared = activation.prepare(host, &self.shard, &self.key, origin, &mut commit)?;
         finish(self, &mut commit)?;
 
         if commit.size > 0 {
@@ -97,7 +120,9 @@ impl EntityActor {
 
             let limit = match origin {
                 Origin::Message { .. } => BacklogLimit::Doubled,
-                Origin::Call { .. } | Origin::Timer { .. } => BacklogLimit::Normal,
+                Origin::Call { .. } | Origin::Step { .. } | Origin::Timer { .. } => {
+                    BacklogLimit::Normal
+                }
             };
             let committed = self.shard.commit(commit, limit)?;
             self.last_write = AwaitedWrite::Sequence(committed.sequence);

@@ -16,7 +16,7 @@ use super::context::{HostLink, Scope};
 use super::definition::Output;
 use super::host::EntityHost;
 use crate::durable::schedule::{Tick, system_time};
-use crate::durable::store::records::{Body, Timer};
+use crate::durable::store::records::{Body, KeySeed, MessageId, Timer};
 use crate::durable::wire::{Command, Refusal};
 
 /// What has caused a command.
@@ -26,13 +26,19 @@ pub(crate) enum Origin<'a> {
         /// The request ID that the caller has set.
         request_id: Option<&'a str>,
     },
+    /// A step of a saga, or its compensation.
+    Step { seed: KeySeed },
     Message {
         body: &'a Body,
+        seed: KeySeed,
+        /// The ID of the entity's own task or message that has led to this.
+        own_work: Option<MessageId>,
         timeout: Duration,
     },
     Timer {
         timer: &'a Timer,
         body: &'a Body,
+        seed: KeySeed,
         timeout: Duration,
     },
 }
@@ -41,6 +47,15 @@ impl<'a> Origin<'a> {
     pub(crate) fn of_call(command: &'a Command) -> Self {
         Self::Call {
             request_id: command.request_id(),
+        }
+    }
+
+    pub(crate) fn of_outcome(body: &'a Body, timeout: Duration) -> Self {
+        Self::Message {
+            body,
+            seed: body.seed.unwrap_or_default(),
+            own_work: body.outcome.as_ref().map(|outcome| outcome.id),
+            timeout,
         }
     }
 
@@ -60,7 +75,7 @@ impl<'a> Origin<'a> {
             otel.name = Empty
         );
         match self {
-            Self::Call { .. } => {}
+            Self::Call { .. } | Self::Step { .. } => {}
             Self::Message { body, .. } => tracer.set_parent(&span, body.cause.as_deref().copied()),
             Self::Timer { body, .. } => tracer.add_link(&span, body.cause.as_deref().copied()),
         }
@@ -85,7 +100,9 @@ impl Activation {
         }
 
         let (limit, setting) = match origin {
-            Origin::Call { .. } => (link.host.config().call_timeout, "call_timeout"),
+            Origin::Call { .. } | Origin::Step { .. } => {
+                (link.host.config().call_timeout, "call_timeout")
+            }
             Origin::Message { timeout, .. } | Origin::Timer { timeout, .. } => {
                 (timeout, "attempt_timeout")
             }
@@ -93,8 +110,11 @@ impl Activation {
         scope.link = Some(link);
 
         // First, so that the handler can replace or cancel the next tick.
-        if let Origin::Timer { timer, body, .. } = origin {
-            begin_tick(scope, timer, body)?;
+        if let Origin::Timer {
+            timer, body, seed, ..
+        } = origin
+        {
+            begin_tick(scope, timer, body, seed)?;
         }
 
         let instance = &mut *self.instance;
@@ -125,9 +145,10 @@ impl Activation {
         changes.is_dirty |= is_interrupted;
 
         let late = || format!("the handler of `{name}` has exceeded `{setting}` ({limit:?})");
+        let is_call = matches!(origin, Origin::Call { .. } | Origin::Step { .. });
         match changes.error.take() {
             // The caller resends it, whereas a message is retried after a failure too.
-            Some(error) if changes.lacks_sagas && matches!(origin, Origin::Call { .. }) => {
+            Some(error) if changes.lacks_component && is_call => {
                 Err(Refusal::Unavailable(error.to_string()))
             }
             Some(error) => Err(Refusal::failed(error)),
@@ -139,7 +160,7 @@ impl Activation {
 }
 
 /// Sets the tick of `timer` in `scope`, and replaces the timer by its next tick, if it has one.
-fn begin_tick(scope: &mut Scope, timer: &Timer, body: &Body) -> Result<(), Refusal> {
+fn begin_tick(scope: &mut Scope, timer: &Timer, body: &Body, seed: KeySeed) -> Result<(), Refusal> {
     let (next, missed) = match &timer.repeat {
         Some(repeat) => repeat
             .advance(timer.scheduled, scope.now)
@@ -153,6 +174,7 @@ fn begin_tick(scope: &mut Scope, timer: &Timer, body: &Body) -> Result<(), Refus
             ..timer.clone()
         })),
         cause: body.cause.clone(),
+        seed: Some(seed.after_ticks(missed + 1, scheduled - timer.scheduled)),
         ..Body::message(body.payload.clone())
     });
     scope.changes.get_mut().set_timer(&timer.name, next);

@@ -13,7 +13,8 @@ use super::definition::Output;
 use super::handler::Origin;
 use super::host::EntityHost;
 use crate::durable::engine::Counter;
-use crate::durable::store::records::StepOutcome;
+use crate::durable::store::records::{Body, StepOutcome};
+use crate::durable::store::task_records::StoredOutcome;
 use crate::durable::wire::{Command, Refusal, TARGET};
 
 /// How a command has reached its entity.
@@ -62,6 +63,7 @@ impl EntityHost {
         };
         let kind = match origin {
             Origin::Call { request_id } => CommandKind::Call { request_id },
+            Origin::Step { .. } => CommandKind::Call { request_id: None },
             Origin::Message { body, .. } if body.outcome.is_some() => CommandKind::Outcome,
             Origin::Message { .. } => CommandKind::Message,
             Origin::Timer { .. } => CommandKind::Timer,
@@ -103,6 +105,27 @@ impl EntityHost {
 
     pub(crate) fn log_repeated_message(&self, key: &str, command: &[u8]) {
         self.log_command(key, command, CommandKind::Message, "is skipped as a repeat");
+    }
+
+    /// Logs a message or an outcome that is not handled, because the entity `key` has been deleted
+    /// since it has started the work. Each is logged, because nothing else learns of its effect.
+    pub(super) fn log_outlived(&self, key: &str, body: &Body) {
+        let outcome = body.outcome.as_deref();
+        let task = outcome.and_then(StoredOutcome::task);
+        let result = outcome.map(|outcome| match &outcome.result {
+            Ok(_) => "done".to_owned(),
+            Err(error) => error.to_string(),
+        });
+
+        tracing::warn!(
+            entity_type = &**self.name(),
+            key,
+            handler = self.registered.handler_name(&body.payload),
+            task = task.map(|task| &*task.name),
+            idempotency_key = task.map(|task| &*task.idempotency_key),
+            outcome = result,
+            "skipped a handler, because its entity was deleted after it had started the work"
+        );
     }
 
     /// Counts and logs a `handler` that was cancelled at `limit`, which is the value of `setting`.

@@ -20,6 +20,7 @@ use crate::durable::runtime::EntityRuntime;
 use crate::durable::runtime::registered::RegisteredType;
 use crate::durable::workers::permit_server::PermitServer;
 use crate::durable::workers::permits::PermitClient;
+use crate::durable::workers::task_gate::TaskGate;
 use crate::durable::workers::task_runner::{StartAttempt, TaskRunner};
 
 pub(crate) struct EntityHost {
@@ -28,6 +29,8 @@ pub(crate) struct EntityHost {
     pub(super) registered: Arc<RegisteredType>,
     pub(super) factory: Box<Factory>,
     pub(super) is_repeat: IsRepeat,
+    /// See [`DurableEntity::KEEPS_MARKS`].
+    pub(super) keeps_marks: bool,
     pub(super) request_filters: Arc<FilterUsage>,
     pub(super) permits: PermitServer,
 }
@@ -88,6 +91,7 @@ impl EntityRuntime {
                 registered: Arc::clone(&registered),
                 factory: entity_type.factory,
                 is_repeat: entity_type.is_repeat,
+                keeps_marks: entity_type.keeps_marks,
                 request_filters: Arc::default(),
                 permits: PermitServer::new(&engine),
             });
@@ -103,6 +107,7 @@ impl EntityRuntime {
                 });
                 let runner = TaskRunner::new(&engine, self.router(), task_kinds, start);
                 self.spawn_worker(&actors, runner.run().boxed());
+                self.spawn_worker(&actors, TaskGate::new(&engine).run().boxed());
 
                 let permits = PermitClient::new(&engine, self.router());
                 self.spawn_worker(&actors, permits.run().boxed());

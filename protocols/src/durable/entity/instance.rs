@@ -15,6 +15,8 @@ use super::definition::{DurableEntity, EncodedOutcome, NoEvents, Output};
 use crate::durable::attempt::{AttemptFuture, Task, TaskKind};
 use crate::durable::capability::Capability;
 use crate::durable::runtime::registered::CommandCodec;
+use crate::durable::sagas::sagas_not_started;
+use crate::durable::store::task_records::Source;
 
 /// Creates the instance for the text of a key, with the default state.
 pub(crate) type Factory = dyn Fn(&str) -> Result<Box<dyn AnyInstance>, CodecError> + Send + Sync;
@@ -30,6 +32,8 @@ pub(crate) struct EntityType {
     pub(crate) commands: CommandCodec,
     pub(crate) task_kinds: Vec<TaskKind>,
     pub(crate) capabilities: BTreeSet<Capability>,
+    /// See [`DurableEntity::KEEPS_MARKS`].
+    pub(crate) keeps_marks: bool,
 }
 
 pub(super) type Handler<'a> = BoxFuture<'a, Result<Output, Failure>>;
@@ -89,6 +93,7 @@ pub(crate) fn erase<E: DurableEntity>(
         },
         task_kinds: E::task_kinds(),
         capabilities: capabilities(E::HANDLERS, &E::task_kinds()),
+        keeps_marks: E::KEEPS_MARKS,
     }
 }
 
@@ -124,6 +129,13 @@ pub(crate) fn migrate_reply<E: DurableEntity>(
     let stored = Stored::parse(&reply)?;
     if stored.version() == E::REPLY_VERSION {
         return Ok(reply);
+    }
+
+    if command.is_empty() {
+        return Err(CodecError::new(
+            "the reply has another version, and was too large to be stored with the command that \
+             its migration needs; run the release that wrote it",
+        ));
     }
 
     let migrated = E::migrate_reply(&decode_command::<E>(command)?, stored);
@@ -199,8 +211,19 @@ impl Scope {
             return Ok(None);
         };
 
+        let runtime = &link.host.runtime;
+        let migrate = |record| match &outcome.source {
+            Source::Saga(name) => {
+                let sagas = runtime.router().sagas(name);
+                let sagas = sagas.ok_or_else(|| CodecError::new(sagas_not_started(name)))?;
+                sagas.migrate_result(record)
+            }
+            // This process has just encoded the result of a task.
+            Source::Task(_) | Source::Message => Ok(record),
+        };
+
         let result = match outcome.result.clone() {
-            Ok(value) => Ok(link.host.runtime.value_of(value)?),
+            Ok(value) => Ok(runtime.read_result(value, &migrate)?),
             Err(error) => Err(error),
         };
         Ok(Some(EncodedOutcome {

@@ -89,11 +89,15 @@ impl Activation {
                 timers.insert(name.to_owned(), position);
             }
             StateKey::Task(name, position) => {
-                self.instance.scope().pending_tasks.insert(name, position);
+                self.instance.scope().pending_tasks.restore(name, position);
             }
             StateKey::Marks => {
                 self.marks = decode(value)?;
                 self.revision = self.marks.deleted;
+
+                // The records of the tasks come before this one.
+                let tasks = &mut self.instance.scope().pending_tasks;
+                tasks.forget_outlived(self.marks);
             }
             StateKey::Snapshot => {
                 let StoredSnapshot {

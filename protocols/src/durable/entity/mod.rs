@@ -6,6 +6,7 @@
 mod activation;
 pub(super) mod actor;
 mod calls;
+mod causes;
 pub(super) mod context;
 pub(super) mod definition;
 mod deliveries;
@@ -29,5 +30,6 @@ mod snapshots;
 pub(super) mod starts;
 mod steps;
 mod task_changes;
+mod task_control;
 #[cfg(feature = "testkit")]
 mod testkit;

@@ -9,10 +9,11 @@ use super::actor::EntityActor;
 use super::definition::Output;
 use super::execution::accept;
 use super::handler::Origin;
+use super::pending_tasks::PendingTasks;
 use crate::durable::attempt::TaskError;
 use crate::durable::shard::commit::Commit;
-use crate::durable::store::records::{Address, Body, EntityKeys, ShardKey, StepReply};
-use crate::durable::store::task_records::StoredTask;
+use crate::durable::store::records::{Address, Body, EntityKeys, Position, ShardKey, StepReply};
+use crate::durable::store::task_records::{Source, StoredTask};
 use crate::durable::wire::{AttemptEnd, Message, Refusal, Sequel, not_owned};
 use crate::durable::workers::inbox::SenderId;
 
@@ -34,11 +35,8 @@ impl EntityActor {
 
         let name = &*end.task.summary.name;
         let position = end.task.summary.position;
-        let is_pending = match &mut self.activation {
-            Some(activation) => {
-                let tasks = &mut activation.instance.scope().pending_tasks;
-                tasks.take(name, position)
-            }
+        let is_pending = match self.tasks_in_memory(position) {
+            Some(tasks) => tasks.take(name, position),
             None => {
                 let key = EntityKeys(&self.key).task(name, position);
                 self.shard.get(key).await?.is_some()
@@ -51,8 +49,7 @@ impl EntityActor {
         let stored = match &end.sequel {
             Sequel::End(result) => self.on_task_end(&end.task, result).await,
             Sequel::Retry(next) => {
-                if let Some(activation) = &mut self.activation {
-                    let tasks = &mut activation.instance.scope().pending_tasks;
+                if let Some(tasks) = self.tasks_in_memory(position) {
                     tasks.insert(name, next.summary.position);
                 }
                 self.commit_records(|_, commit| {
@@ -70,6 +67,13 @@ impl EntityActor {
         stored
     }
 
+    /// Returns the loaded tasks, if the one at `position` would be among them.
+    fn tasks_in_memory(&mut self, position: Position) -> Option<&mut PendingTasks> {
+        let activation = self.activation.as_mut()?;
+        let is_outlived = activation.marks.has_outlived(position.id);
+        (!is_outlived).then(|| &mut activation.instance.scope().pending_tasks)
+    }
+
     async fn on_task_end(
         &mut self,
         task: &StoredTask,
@@ -79,7 +83,7 @@ impl EntityActor {
             this.shard.context().end_task(commit, task, result);
             Ok(())
         };
-        let Some(mut body) = task.outcome(self.host.name(), result.clone()) else {
+        let Some(mut body) = task.outcome(result.clone()) else {
             return self.commit_records(consume);
         };
 
@@ -95,16 +99,20 @@ impl EntityActor {
         self.postpone(Arc::new(body), consume)
     }
 
-    /// Adds `command` to the result in `body`, so that a later release can migrate it, if that fits
-    /// into a commit with `used` bytes.
+    /// Adds what another release needs to migrate the result in `body`. That includes `command`, if
+    /// it fits into a commit with `used` bytes.
     fn make_migratable(&self, body: &mut Body, command: &Bytes, used: usize) {
         let size = used + body.size() + command.len();
-        if size <= self.host.engine.settings.max_task_size()
-            && let Some(Ok(reply)) = body.outcome.as_mut().map(|outcome| &mut outcome.result)
-        {
+        let has_room = size <= self.host.engine.settings.max_task_size();
+
+        if let Some(Ok(reply)) = body.outcome.as_mut().map(|outcome| &mut outcome.result) {
             let whole = StepReply {
                 entity_type: self.host.name().to_string(),
-                command: command.clone(),
+                command: if has_room {
+                    command.clone()
+                } else {
+                    Bytes::new()
+                },
                 reply: reply.clone(),
             };
             *reply = whole.encode();
@@ -123,7 +131,7 @@ impl EntityActor {
             consume(this, commit)
         };
 
-        let origin = Origin::Message { body, timeout };
+        let origin = Origin::of_outcome(body, timeout);
         match self.execute(&body.payload, origin, finish).await {
             Err(refusal @ Refusal::Unavailable(_)) => Err(refusal),
             result => Ok(result.is_ok()),
@@ -168,7 +176,7 @@ impl EntityActor {
         };
 
         let body = &*entry.body;
-        let origin = Origin::Message { body, timeout };
+        let origin = Origin::of_outcome(body, timeout);
         self.execute(&body.payload, origin, finish).await.map(drop)
     }
 
@@ -199,7 +207,7 @@ impl EntityActor {
             }
         };
 
-        let mut body = callback.body(result, None, self.host.tracer().current());
+        let mut body = callback.body(result, Source::Message, self.host.tracer().current());
         self.make_migratable(&mut body, &message.payload, commit.size);
 
         let to = Address::entity(&sender.entity_type.into(), &sender.key.into());

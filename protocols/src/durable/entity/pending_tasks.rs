@@ -2,13 +2,13 @@
 
 use smol_str::SmolStr;
 
-use crate::durable::store::records::{Position, decode, encode_into};
+use crate::durable::store::records::{Marks, Position, decode, encode_into};
 
 /// The new position of each task that has changed, or `None` if it has ended.
 pub(super) type MovedTasks = Vec<(SmolStr, Option<Position>)>;
 
 /// A map that takes a third of the memory of a B-tree, because a backlog has millions of tasks.
-#[derive(Default, Clone)]
+#[derive(Default)]
 pub(super) struct PendingTasks {
     /// The encoded name and position of each task, including the removed ones.
     entries: Vec<u8>,
@@ -51,6 +51,26 @@ impl PendingTasks {
         // Enough for any position, so that a first entry takes one allocation.
         self.entries.reserve(name.len() + 32);
         encode_into(&(name, position), &mut self.entries);
+    }
+
+    /// Adds a stored task. Of two with the same name, the earlier is from before a deletion.
+    pub(super) fn restore(&mut self, name: &str, position: Position) {
+        if self.get(name).is_none_or(|other| other.id < position.id) {
+            self.insert(name, position);
+        }
+    }
+
+    /// Removes the tasks that were started before the last deletion. They continue on their own.
+    pub(super) fn forget_outlived(&mut self, marks: Marks) {
+        let is_outlived = |(_, position): (&str, Position)| marks.has_outlived(position.id);
+        if !self.iter().any(is_outlived) {
+            return;
+        }
+
+        let previous = std::mem::take(self);
+        for (name, position) in previous.iter().filter(|task| !is_outlived(*task)) {
+            self.insert(name, position);
+        }
     }
 
     /// Removes the task `name` if it is at `position`, and returns whether it was.

@@ -1,21 +1,24 @@
 //! How an [`Activation`] turns the changes of a handler into the records of a commit.
 
-use std::mem::take;
+use std::mem::{replace, take};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::activation::{Activation, run_user_code};
-use super::context::Events;
+use super::causes::{Cause, Identity};
+use super::context::{Events, Scope};
+use super::handler::Origin;
 use super::host::EntityHost;
 use super::pending_tasks::MovedTasks;
 use super::snapshots::snapshot_record;
 use crate::durable::handle::OwnedShard;
+use crate::durable::schedule::Repeat;
 use crate::durable::shard::commit::Commit;
 use crate::durable::shard::feed::{Content, Item};
 use crate::durable::store::records::{
-    Address, EntityKeys, FeedEntry, Marks, Position, Queued, ShardKey, StoredEvent, Trim, digest,
-    encode,
+    Address, EntityKeys, FeedEntry, KeySeed, Marks, Position, Queued, ShardKey, StoredEvent, Trim,
+    digest, encode,
 };
 use crate::durable::wire::{Refusal, Response, Updates};
 
@@ -36,103 +39,100 @@ impl Activation {
         host: &EntityHost,
         shard: &OwnedShard,
         key: &Arc<str>,
+        origin: Origin<'_>,
         commit: &mut Commit,
     ) -> Result<Prepared, Refusal> {
-        let moved_tasks = self.instance.scope().prepare_tasks(shard, key, commit)?;
         let mut prepared = Prepared {
             revision: self.revision,
             marks: self.marks,
             digest: self.digest,
             timers: Vec::new(),
-            moved_tasks,
+            moved_tasks: Vec::new(),
             updates: None,
         };
 
         let changes = self.instance.scope().changes.get_mut();
         let events = take(&mut changes.events);
-        let is_dirty = changes.is_dirty;
         let is_deleted = changes.is_deleted;
         let has_messages = !changes.messages.is_empty();
-        let has_new_tasks = prepared
-            .moved_tasks
-            .iter()
-            .any(|(_, position)| position.is_some());
+        let has_work = has_messages || !changes.timers.is_empty() || changes.task_changes.is_some();
+        let awaits_message = changes.messages.iter().any(|(to, body)| {
+            body.callback.is_some() || (to.key == *key && *to == Address::entity(host.name(), key))
+        });
+        let mut new_tasks = changes.task_changes.iter().flat_map(|tasks| &tasks.started);
+        let can_return = awaits_message || new_tasks.any(|task| task.callback.is_some());
 
-        let has_more_timers = self.prepare_queue(host, shard, key, &mut prepared, commit)?;
-        if is_dirty {
+        if changes.is_dirty {
             self.prepare_state(host, key, events, &mut prepared, commit)?;
         }
-
         let has_new_revision = prepared.revision > self.revision;
+
+        let seed = has_work.then(|| self.seed_of(origin, host, has_new_revision));
+        let cause = &mut Cause::new(host.name(), key, seed.flatten());
+        let scope = self.instance.scope();
+        prepared.moved_tasks = scope.prepare_tasks(shard, key, cause, commit)?;
+        prepare_messages(scope, shard, key, cause, commit);
+        let has_more_timers = prepare_timers(scope, shard, key, cause, &mut prepared, commit)?;
+
+        let has_tasks = !scope.pending_tasks.is_empty() || !prepared.moved_tasks.is_empty();
+        let has_state = prepared.revision > prepared.marks.deleted;
+        let marks = &mut prepared.marks;
+        if is_deleted {
+            // A key that has never been used gets no record.
+            if has_new_revision || has_tasks || can_return || marks.first_id.is_some() {
+                marks.first_id = Some(shard.next_id());
+            }
+        } else if can_return && !has_state {
+            // Nothing else would tell a deletion that something can still return.
+            marks.first_id.get_or_insert_default();
+        }
+        if *marks != self.marks && host.keeps_marks {
+            commit.put(EntityKeys(key).marks(), encode(marks));
+        }
+
+        let mut moved = prepared.moved_tasks.iter();
+        let has_new_tasks = moved.any(|(_, position)| position.is_some());
         let grows = has_new_revision || has_messages || has_new_tasks || has_more_timers;
         commit.needs_space = grows && !is_deleted;
         Ok(prepared)
     }
 
-    /// Adds the messages and timers to `commit`, and returns whether the number of timers rises.
-    fn prepare_queue(
+    /// Returns the seed of a command, if it has a [cause](super::causes) that cannot happen twice.
+    fn seed_of(
         &mut self,
+        origin: Origin<'_>,
         host: &EntityHost,
-        shard: &OwnedShard,
-        key: &Arc<str>,
-        prepared: &mut Prepared,
-        commit: &mut Commit,
-    ) -> Result<bool, Refusal> {
-        let scope = self.instance.scope();
-        let now = scope.now;
-        let keys = EntityKeys(key);
-        let changes = scope.changes.get_mut();
-        let messages = take(&mut changes.messages);
-        let timers = take(&mut changes.timers);
-
-        let enqueue = |commit: &mut Commit, due, to, body| {
-            let id = shard.next_id();
-            let sender = Arc::clone(key);
-            let body = Arc::new(body);
-            let since = now.max(due);
-            let entry = Queued::Message {
-                sender,
-                to,
-                since,
-                body,
-            };
-            commit.enqueue_message(shard.number(), Position { due, id }, entry)
-        };
-        for (to, body) in messages {
-            enqueue(commit, 0, to, body);
-        }
-
-        let mut count = scope.timers.len();
-        for (name, body) in timers {
-            let to = Address::entity(host.name(), key);
-            if let Some(&position) = scope.timers.get(&name) {
-                commit.delete(ShardKey::Queue(position).encode());
-                commit.delete(keys.timer(&name, position));
-                commit.remove_timer(shard.number(), Arc::clone(key), to.clone(), position);
-                count -= 1;
+        has_new_revision: bool,
+    ) -> Option<KeySeed> {
+        let now = self.instance.scope().now;
+        match origin {
+            // An ID can be used again after its retention, but never at the same revision.
+            Origin::Call { request_id } => {
+                let id = request_id.filter(|_| has_new_revision)?;
+                Some(KeySeed::new(&("request", id, self.revision), now))
             }
-
-            let Some(body) = body else {
-                prepared.timers.push((name, None));
-                continue;
-            };
-
-            let scheduled = body.timer.as_ref().map_or(0, |timer| timer.scheduled);
-            // At least 1, because 0 is the due time of a message.
-            let due = scheduled.max(now).max(1);
-            let position = enqueue(commit, due, to, body);
-            commit.put(keys.timer(&name, position), Vec::new());
-            prepared.timers.push((name, Some(position)));
-            count += 1;
+            // A timer that is set again after a restore has other times, unless they are by cron.
+            Origin::Timer { timer, seed, .. } => Some(match timer.repeat {
+                Some(Repeat::Cron(..)) => {
+                    // The other half counts the ticks.
+                    let tick = ("tick", seed.hash[0], timer.scheduled);
+                    KeySeed::new(&tick, timer.scheduled)
+                }
+                Some(Repeat::Every(_)) | None => seed,
+            }),
+            // Otherwise, an endless chain of tasks would be in doubt forever.
+            Origin::Message { mut seed, .. } | Origin::Step { mut seed } => {
+                if !host
+                    .engine
+                    .node
+                    .sharding
+                    .may_be_replayed(seed.earliest, now)
+                {
+                    seed.earliest = now;
+                }
+                Some(seed)
+            }
         }
-
-        // An entity that is above a lowered limit can still replace and cancel its timers.
-        if count > host.config().max_timers.max(scope.timers.len()) {
-            return Err(Refusal::failed(format_args!(
-                "the entity would have {count} timers; cancel some, or raise `max_timers`"
-            )));
-        }
-        Ok(count > scope.timers.len())
     }
 
     /// Adds the events, the changed state or the deletion to `commit`.
@@ -181,9 +181,11 @@ impl Activation {
             let state = run_user_code(|| self.instance.encode_state())?;
             prepared.digest = digest(&state);
 
+            // A new state is stored even if it equals the default, which a release can change.
+            let has_changed = !existed || prepared.digest != self.digest;
             if entry.is_deletion {
                 prepared.delete(key, has_events.then_some(entry.time), commit);
-            } else if !is_deleted && prepared.digest != self.digest {
+            } else if !is_deleted && has_changed {
                 prepared.revision += 1;
                 let record = snapshot_record(prepared.revision, 0, &state);
                 commit.put(keys.snapshot(), record);
@@ -203,11 +205,14 @@ impl Activation {
     pub(crate) fn finish(&mut self, prepared: Prepared) -> Vec<(Response<Updates>, Updates)> {
         self.revision = prepared.revision;
         self.digest = prepared.digest;
-        self.marks = prepared.marks;
+        let previous_marks = replace(&mut self.marks, prepared.marks);
 
         let scope = self.instance.scope();
         scope.changes.get_mut().is_dirty = false;
         scope.pending_tasks.apply(&prepared.moved_tasks);
+        if previous_marks.first_id != self.marks.first_id {
+            scope.pending_tasks.forget_outlived(self.marks);
+        }
 
         for (name, position) in prepared.timers {
             match position {
@@ -230,6 +235,92 @@ impl Activation {
     }
 }
 
+/// Adds the messages of a command to `commit`.
+fn prepare_messages(
+    scope: &mut Scope,
+    shard: &OwnedShard,
+    key: &Arc<str>,
+    cause: &mut Cause<'_>,
+    commit: &mut Commit,
+) {
+    for (to, mut body) in take(&mut scope.changes.get_mut().messages) {
+        let id = shard.next_id();
+        body.seed = cause.derive(|| Identity::Message(&to, digest(&body.payload)));
+        if let Some(callback) = &mut body.callback {
+            let seed = body.seed.unwrap_or_else(|| cause.unique(id, scope.now));
+            callback.bind(id, seed);
+        }
+
+        let entry = Queued::Message {
+            sender: Arc::clone(key),
+            to,
+            since: scope.now,
+            body: Arc::new(body),
+        };
+        commit.enqueue_message(shard.number(), Position { due: 0, id }, entry);
+    }
+}
+
+/// Adds the changed timers to `commit`, and returns whether the number of timers rises.
+fn prepare_timers(
+    scope: &mut Scope,
+    shard: &OwnedShard,
+    key: &Arc<str>,
+    cause: &mut Cause<'_>,
+    prepared: &mut Prepared,
+    commit: &mut Commit,
+) -> Result<bool, Refusal> {
+    let keys = EntityKeys(key);
+    let mut count = scope.timers.len();
+
+    for (name, body) in take(&mut scope.changes.get_mut().timers) {
+        let to = Address::entity(shard.engine.name(), key);
+        if let Some(&position) = scope.timers.get(&name) {
+            commit.delete(ShardKey::Queue(position).encode());
+            commit.delete(keys.timer(&name, position));
+            commit.remove_timer(shard.number(), Arc::clone(key), to.clone(), position);
+            count -= 1;
+        }
+
+        let Some(mut body) = body else {
+            prepared.timers.push((name, None));
+            continue;
+        };
+
+        let scheduled = body.timer.as_ref().map_or(0, |timer| timer.scheduled);
+        // At least 1, because 0 is the due time of a message.
+        let due = scheduled.max(scope.now).max(1);
+
+        // The next tick of a periodic timer has the seed of that timer already.
+        if body.seed.is_none() {
+            body.seed = cause.derive(|| Identity::Timer(&name));
+            if let Some(seed) = &mut body.seed {
+                seed.earliest = seed.earliest.saturating_add(due - scope.now);
+            }
+        }
+
+        let entry = Queued::Message {
+            sender: Arc::clone(key),
+            to,
+            since: due,
+            body: Arc::new(body),
+        };
+        let id = shard.next_id();
+        let position = commit.enqueue_message(shard.number(), Position { due, id }, entry);
+        commit.put(keys.timer(&name, position), Vec::new());
+        prepared.timers.push((name, Some(position)));
+        count += 1;
+    }
+
+    // An entity that is above a lowered limit can still replace and cancel its timers.
+    if count > shard.engine.config().max_timers.max(scope.timers.len()) {
+        return Err(Refusal::failed(format_args!(
+            "the entity would have {count} timers; cancel some, or raise `max_timers`"
+        )));
+    }
+    Ok(count > scope.timers.len())
+}
+
 impl Prepared {
     /// Adds the deletion of the entity `key` to `commit`. `time` is set if the entity has events.
     fn delete(&mut self, key: &Arc<str>, time: Option<u64>, commit: &mut Commit) {
@@ -240,9 +331,8 @@ impl Prepared {
 
         commit.delete(keys.listing());
         commit.delete_snapshot(keys);
-        match time {
-            Some(time) => self.trim(key, first, time, commit),
-            None => commit.put(keys.marks(), encode(&self.marks)),
+        if let Some(time) = time {
+            self.trim(key, first, time, commit);
         }
     }
 

@@ -93,12 +93,12 @@ impl EntityActor {
 
         // Its subscribers ask again, and get the default state.
         self.activation = None;
-        stateless.instance.scope().delete();
-        match self.commit_scope(&mut stateless).await {
-            // The cancellations do not fit into one commit, and no handler can split them.
-            Err(Refusal::Failed(_)) => self.delete_in_steps(&mut stateless).await?,
-            result => result?,
-        }
+        let scope = stateless.instance.scope();
+        scope.now = self.host.engine.wall_time();
+        scope.delete();
+
+        let origin = Origin::Call { request_id: None };
+        self.commit(&mut stateless, origin, |_, _| Ok(()))?;
         self.flush().await?;
 
         let entity_type = &**self.host.name();
@@ -110,31 +110,6 @@ impl EntityActor {
             "an operator has deleted an entity"
         );
         Ok(())
-    }
-
-    /// Cancels each task in a commit of its own, and then deletes the entity.
-    async fn delete_in_steps(&mut self, activation: &mut Activation) -> Result<(), Refusal> {
-        for (name, _) in activation.instance.scope().pending_tasks.clone().iter() {
-            let changes = activation.instance.scope().changes.get_mut();
-            let tasks = changes.task_changes.get_or_insert_default();
-            tasks.names.insert(name.into(), None);
-            self.commit_scope(activation).await?;
-        }
-
-        activation.instance.scope().delete();
-        self.commit_scope(activation).await
-    }
-
-    /// Commits the changes in the scope of `activation` as if a handler had made them.
-    async fn commit_scope(&mut self, activation: &mut Activation) -> Result<(), Refusal> {
-        let scope = activation.instance.scope();
-        scope.now = self.host.engine.wall_time();
-        let read = scope.read_cancelled(&self.shard, &self.key).await;
-
-        let origin = Origin::Call { request_id: None };
-        let committed = read.and_then(|()| self.commit(activation, origin, |_, _| Ok(())));
-        activation.discard_changes();
-        committed
     }
 
     /// Retries or discards a parked message of this entity, and returns whether there was one.

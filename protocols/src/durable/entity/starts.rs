@@ -14,7 +14,7 @@ use super::definition::{CommandTarget, DurableEntity};
 use super::keys::check_len;
 use crate::durable::attempt::{Task, TaskState};
 use crate::durable::sagas::{SagaName, max_callback_size};
-use crate::durable::store::records::{Destination, Position};
+use crate::durable::store::records::{Destination, KeySeed, MessageId, Position};
 use crate::durable::store::task_records::{Callback, StoredTask, TaskSummary};
 
 /// The longest `key` of a task, which has room for the name of a host.
@@ -25,7 +25,8 @@ const MAX_KEY_LEN: usize = 256;
 #[must_use = "nothing runs until the method of a task is called"]
 pub struct NewTask<'a, E> {
     scope: &'a Scope,
-    name: String,
+    /// `None` if the task gets a generated one.
+    name: Option<String>,
     entity: PhantomData<fn(E)>,
 }
 
@@ -54,7 +55,7 @@ enum Work {
 }
 
 /// The outcome of something [`Started`] that lacks only its handler. Call the method of a handler
-/// on it, without its argument of type `Result<R, TaskError>`.
+/// on it, without its argument of type [`TaskOutcome<R>`](crate::durable::TaskOutcome).
 #[must_use = "the outcome is not delivered unless the method of a handler is called"]
 pub struct Then<'a, E, R>(Started<'a, E, R>);
 
@@ -62,10 +63,10 @@ pub struct Then<'a, E, R>(Started<'a, E, R>);
 #[derive(Debug)]
 pub struct ReplyOf<R>(PhantomData<R>);
 
-/// A result that the argument `Result<T, TaskError>` of a handler can take.
+/// A result that the argument `TaskOutcome<T>` of a handler can take.
 #[diagnostic::on_unimplemented(
     message = "this handler takes the result `{T}`, but would get `{Self}`",
-    note = "give its argument `Result<_, TaskError>` that type, or name another handler"
+    note = "give its argument `TaskOutcome<_>` that type, or name another handler"
 )]
 pub trait Yields<T> {
     /// Whether the result is a `Result<T, _>`, whose `Err` arrives as a refusal.
@@ -85,21 +86,24 @@ impl<T, E> Yields<T> for ReplyOf<Result<T, E>> {
 impl Scope {
     fn start_task(
         &self,
-        name: String,
+        name: Option<String>,
         kind: &str,
         key: &str,
         command: Result<Vec<u8>, CodecError>,
     ) -> Option<Work> {
         let payload = || {
-            check_len("name of a task", &name, MAX_NAME_LEN)?;
+            if let Some(name) = &name {
+                self.check_free(name)?;
+            }
             if !key.is_empty() {
                 check_len("key of a task", key, MAX_KEY_LEN)?;
             }
             command.map_err(|error| error.in_record("the arguments of a task"))
         };
 
+        let payload = payload();
         let mut changes = self.changes.lock();
-        let payload = match payload() {
+        let payload = match payload {
             Ok(payload) => payload.into(),
             Err(error) => {
                 changes.fail(error);
@@ -109,11 +113,13 @@ impl Scope {
 
         let tasks = changes.task_changes.get_or_insert_default();
         let index = tasks.started.len();
-        tasks.names.insert(name.as_str().into(), Some(index));
+        if let Some(name) = &name {
+            tasks.names.insert(name.as_str().into(), Some(index));
+        }
 
         let summary = TaskSummary {
             entity: Arc::default(),
-            name,
+            name: name.unwrap_or_default(),
             kind: kind.into(),
             key: key.into(),
             started_at: self.now,
@@ -121,15 +127,30 @@ impl Scope {
             error: None,
             state: TaskState::Pending,
             position: Position::first_at(self.now),
+            seed: KeySeed::default(),
         };
         tasks.started.push(StoredTask {
             summary,
             payload,
             callback: None,
             cause: None,
-            delay: None,
+            refusals: 0,
+            crashes: 0,
         });
         Some(Work::Task(index))
+    }
+
+    /// Fails unless a new task can have `name`.
+    fn check_free(&self, name: &str) -> Result<(), CodecError> {
+        check_len("name of a task", name, MAX_NAME_LEN)?;
+        if self.has_task(name) {
+            return Err(CodecError::new(format!(
+                "the task {name:?} is still pending; start another with `run`, check `has_task` \
+                 first, or cancel it with `replace_task`"
+            )));
+        }
+
+        Ok(())
     }
 
     /// Returns the message that was just added, unless the command has failed.
@@ -152,6 +173,9 @@ impl Scope {
             Ok(command) => Callback {
                 command: command.into(),
                 is_flattened,
+                // The commit sets these.
+                id: MessageId::default(),
+                seed: KeySeed::default(),
             },
             Err(error) => {
                 changes.fail(error.in_record("the handler of an outcome"));
@@ -201,25 +225,13 @@ impl Scope {
         }
         was_pending
     }
-
-    pub(super) fn cancel_all_tasks(&mut self) {
-        let tasks = self.changes.get_mut().task_changes.get_or_insert_default();
-        for index in tasks.names.values_mut() {
-            *index = None;
-        }
-
-        for (name, _) in self.pending_tasks.iter() {
-            tasks.names.insert(name.into(), None);
-        }
-    }
 }
 
 impl<E: DurableEntity> EntityContext<E> {
-    /// Adds the task `name` to the commit, and cancels an earlier one. The name has 1 to 128 bytes.
-    /// Call the method of the task on the result, and then name the handler of its outcome:
-    /// `ctx.run("invoice").charge(500).then().charged()`.
+    /// Adds a task to the commit. Call the method of the task on the result, and then name the
+    /// handler of its outcome: `ctx.run().charge(500).then().charged()`.
     ///
-    /// See `docs/protocols/durable.md#tasks`.
+    /// See `docs/protocols/tasks.md`.
     ///
     /// # Concurrency limits
     ///
@@ -234,12 +246,27 @@ impl<E: DurableEntity> EntityContext<E> {
     /// - After the granting node has changed, no such task starts until the owners of all shards
     ///   have reported to it. So the first tasks of an entity type wait for the end of their
     ///   rollout if they have limits.
-    pub fn run(&self, name: impl fmt::Display) -> NewTask<'_, E> {
+    pub fn run(&self) -> NewTask<'_, E> {
         NewTask {
             scope: &self.scope,
-            name: name.to_string(),
+            name: None,
             entity: PhantomData,
         }
+    }
+
+    /// Like [`run`](Self::run), for a task that the entity can [look up](Self::has_task) or
+    /// [cancel](Self::cancel_task) by its `name`, which has 1 to 128 bytes. The command fails if a
+    /// task with that name is pending.
+    pub fn run_named(&self, name: impl fmt::Display) -> NewTask<'_, E> {
+        let name = Some(name.to_string());
+        NewTask { name, ..self.run() }
+    }
+
+    /// [Cancels](Self::cancel_task) the task `name` if it is pending, and adds another with that
+    /// name like [`run_named`](Self::run_named). The outcome of the new one can arrive first.
+    pub fn replace_task(&mut self, name: impl fmt::Display) -> NewTask<'_, E> {
+        self.cancel_task(&name);
+        self.run_named(name)
     }
 
     /// Cancels the task `name`, and returns whether there was one. A running attempt is dropped,
@@ -248,13 +275,8 @@ impl<E: DurableEntity> EntityContext<E> {
     /// No other attempt begins. The outcome says whether one may have begun, even if that was about
     /// to return its result.
     ///
-    /// A new task with the same name also cancels a task, and its outcome can arrive first.
-    /// Deleting the entity cancels all tasks. Their handlers then find the default state, and
-    /// create the entity again only if they change that.
-    ///
     /// The cancellations of one command must fit into its commit, each with about 400 bytes and the
-    /// arguments of its handler. Otherwise, cancel the tasks in several commands before deleting
-    /// the entity.
+    /// arguments of its handler.
     pub fn cancel_task(&mut self, name: impl fmt::Display) -> bool {
         self.scope.cancel_task(&name.to_string())
     }
@@ -267,17 +289,21 @@ impl<E: DurableEntity> EntityContext<E> {
 
     /// Returns the task whose outcome this command is.
     pub fn task(&self) -> Option<&Task> {
-        self.scope.outcome.as_ref()?.task.as_ref()
+        self.scope.outcome.as_ref()?.task()
     }
 
     /// Like [`send`](Self::send), for a message whose outcome returns to a handler:
     /// `ctx.ask::<Account>(&to).deposit(5).then().sent(5)`.
     ///
-    /// See `docs/protocols/durable.md#outcomes`.
+    /// The command fails unless this node hosts `T` or has a client of it, because the reply may
+    /// need [`T::migrate_reply`](DurableEntity::migrate_reply).
+    ///
+    /// See `docs/protocols/tasks.md#outcomes`.
     pub fn ask<T: DurableEntity>(
         &self,
         key: &(impl ToOwned<Owned = T::Key> + ?Sized),
     ) -> Question<'_, E, T> {
+        self.scope.require_type(T::NAME);
         Question {
             scope: &self.scope,
             message: self.send(key),
@@ -340,7 +366,7 @@ impl<'a, E, R> Started<'a, E, R> {
 
     /// Has the outcome delivered, exactly once. Call the method of its handler on the result.
     ///
-    /// See `docs/protocols/durable.md#outcomes`.
+    /// See `docs/protocols/tasks.md#outcomes`.
     pub const fn then(self) -> Then<'a, E, R> {
         Then(self)
     }

@@ -6,7 +6,7 @@ use super::execution::accept;
 use super::handler::Origin;
 use crate::durable::engine::Counter;
 use crate::durable::shard::commit::Commit;
-use crate::durable::store::records::{EntityKeys, Inbox, StepOutcome, encode};
+use crate::durable::store::records::{EntityKeys, Inbox, KeySeed, StepOutcome, encode};
 use crate::durable::wire::{Refusal, StepAction, StepId};
 use crate::durable::workers::inbox::{SenderId, is_obsolete, read_inbox};
 
@@ -66,7 +66,8 @@ impl EntityActor {
                     commit.needs_space = false;
                     put(this, commit, &record(outcome_of(output)?))
                 };
-                let origin = Origin::Call { request_id: None };
+                let seed = KeySeed::new(&("step", step, action), step.started_at);
+                let origin = Origin::Step { seed };
                 let output = self.execute(command, origin, finish).await?;
                 return outcome_of(&output);
             }

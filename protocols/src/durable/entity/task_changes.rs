@@ -8,25 +8,27 @@ use futures::future::try_join_all;
 use smallvec::SmallVec;
 use smol_str::SmolStr;
 
+use super::causes::{Cause, Identity};
 use super::context::Scope;
 use super::pending_tasks::MovedTasks;
 use crate::durable::engine::Counter;
 use crate::durable::handle::OwnedShard;
 use crate::durable::shard::commit::Commit;
-use crate::durable::store::records::{EntityKeys, Position, decode};
+use crate::durable::store::records::{EntityKeys, MessageId, Position, decode};
 use crate::durable::store::task_records::{StoredTask, TaskSummary};
-use crate::durable::task::commits::Progress;
 use crate::durable::wire::Refusal;
 
 /// The most cancelled tasks that are read at once, which bounds the memory of their arguments.
 const READ_LEN: usize = 64;
 
+/// For each name that has changed, the index of its new task, if it still has one.
+type TaskNames = BTreeMap<SmolStr, Option<usize>>;
+
 #[derive(Default)]
 pub(crate) struct TaskChanges {
-    /// They lack their entity and their position.
+    /// They are not [identified](identify) yet, so the name of one without a name is empty.
     pub(super) started: SmallVec<[StoredTask; 1]>,
-    /// For each name that has changed, the index of its task in `started`, if it still has one.
-    pub(super) names: BTreeMap<SmolStr, Option<usize>>,
+    pub(super) names: TaskNames,
     /// The committed tasks that had those names, once they have been read.
     cancelled: Vec<StoredTask>,
 }
@@ -63,63 +65,108 @@ impl Scope {
         &mut self,
         shard: &OwnedShard,
         entity: &Arc<str>,
+        cause: &mut Cause<'_>,
         commit: &mut Commit,
     ) -> Result<MovedTasks, Refusal> {
         let Some(changes) = self.changes.get_mut().task_changes.take() else {
             return Ok(Vec::new());
         };
+        changes.check_count(shard, self.pending_tasks.len())?;
 
-        let before = self.pending_tasks.len();
-        let started = changes.names.values().flatten().count();
-        let count = before - changes.cancelled.len() + started;
-        if count > shard.engine.config().max_tasks.max(before) {
-            shard.engine.update(|engine| engine.count(Counter::Refusal));
-            return Err(Refusal::Overloaded(format!(
-                "the entity would have {count} tasks; use more entities, or raise `max_tasks`"
+        let TaskChanges {
+            started,
+            names,
+            cancelled,
+        } = *changes;
+        let ended = names.iter().filter(|(_, index)| index.is_none());
+        let mut moved: MovedTasks = ended.map(|(name, _)| (name.clone(), None)).collect();
+
+        for (index, mut task) in started.into_iter().enumerate() {
+            let is_current = is_current(&names, &task, index);
+            identify(&mut task, entity, shard.next_id(), cause);
+            check_size(shard, &task)?;
+
+            if is_current {
+                let summary = &task.summary;
+                moved.push((summary.name.as_str().into(), Some(summary.position)));
+                commit.put_task(Arc::new(task));
+            } else {
+                let progress = shard.engine.earlier_progress(&task.summary);
+                shard.context().cancel_task(commit, &task, progress);
+            }
+        }
+
+        for task in cancelled {
+            let progress = shard.engine.earlier_progress(&task.summary);
+            shard.context().request_cancellation(commit, task, progress);
+        }
+        Ok(moved)
+    }
+}
+
+impl TaskChanges {
+    /// Fails unless the entity, which has `before` tasks, has room for the new ones.
+    fn check_count(&self, shard: &OwnedShard, before: usize) -> Result<(), Refusal> {
+        let started = self.started.iter().enumerate();
+        let started = started.filter(|(index, task)| is_current(&self.names, task, *index));
+        let started = started.count();
+
+        // An entity that is above a lowered limit can still replace its tasks.
+        let limit = shard.engine.config().max_tasks;
+        let count = before - self.cancelled.len() + started;
+        if count <= limit.max(before) {
+            return Ok(());
+        }
+
+        if started > limit {
+            return Err(Refusal::failed(format_args!(
+                "the command starts {started} tasks, but `max_tasks` is {limit}; raise that, or \
+                 start them in parts"
             )));
         }
 
-        let mut positions = SmallVec::<[_; 1]>::new();
-        for (index, mut task) in changes.started.into_iter().enumerate() {
-            let callback = task.callback.as_ref();
-            let size = task.payload.len() + callback.map_or(0, |callback| callback.command.len());
-            if size > shard.settings().max_task_size() {
-                return Err(Refusal::failed(format_args!(
-                    "the task {:?} takes {size} bytes, but the limit is {}; pass less",
-                    task.summary.name,
-                    shard.settings().max_task_size()
-                )));
-            }
-
-            task.summary.entity = Arc::clone(entity);
-            task.summary.position.id = shard.next_id();
-            positions.push(task.summary.position);
-
-            // The same command may have cancelled or replaced the task.
-            let is_current = changes.names[&*task.summary.name] == Some(index);
-            if is_current {
-                commit.put_task(Arc::new(task));
-            } else {
-                shard
-                    .context()
-                    .cancel_task(commit, &task, Progress::NotStarted);
-            }
-        }
-
-        // The engine adds these records, because only it knows whether an attempt has begun.
-        for task in &changes.cancelled {
-            let mut largest = Commit::default();
-            shard
-                .context()
-                .cancel_task(&mut largest, task, Progress::MayHaveRun);
-            commit.size += largest.size;
-        }
-        commit.cancelled_tasks = changes.cancelled;
-
-        let names = changes.names.into_iter();
-        let moved = names.map(|(name, index)| (name, index.map(|index| positions[index])));
-        Ok(moved.collect())
+        shard.engine.update(|engine| engine.count(Counter::Refusal));
+        Err(Refusal::Overloaded(format!(
+            "the entity would have {count} tasks; use more entities, or raise `max_tasks`"
+        )))
     }
+}
+
+/// Returns whether the command that has started `task` as number `index` has not cancelled it.
+pub(super) fn is_current(names: &TaskNames, task: &StoredTask, index: usize) -> bool {
+    let name = &*task.summary.name;
+    name.is_empty() || names[name] == Some(index)
+}
+
+/// Gives a new task its entity, its ID, its idempotency key, and a name if it has none.
+fn identify(task: &mut StoredTask, entity: &Arc<str>, id: MessageId, cause: &mut Cause<'_>) {
+    let summary = &mut task.summary;
+    let derived = cause.derive(|| Identity::of_task(&summary.kind, &summary.name, &task.payload));
+
+    summary.seed = derived.unwrap_or_else(|| cause.unique(id, summary.started_at));
+    summary.entity = Arc::clone(entity);
+    summary.position.id = id;
+    if summary.name.is_empty() {
+        summary.name = format!("#{id}");
+    }
+
+    if let Some(callback) = &mut task.callback {
+        callback.bind(id, summary.seed);
+    }
+}
+
+fn check_size(shard: &OwnedShard, task: &StoredTask) -> Result<(), Refusal> {
+    let callback = task.callback.as_ref();
+    let size = task.payload.len() + callback.map_or(0, |callback| callback.command.len());
+    let limit = shard.settings().max_task_size();
+    if size > limit {
+        return Err(Refusal::failed(format_args!(
+            "the task `{}` takes {size} bytes, but the limit is {limit}; pass less",
+            task.summary.kind
+        )));
+    }
+
+    Ok(())
 }
 
 /// Reads the pending task `name` of `entity`, without its arguments.

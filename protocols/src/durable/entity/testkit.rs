@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::context::{Changes, EntityContext, Scope};
 use super::definition::DurableEntity;
+use super::task_changes::is_current;
 use crate::durable::sagas::SagaName;
 use crate::durable::schedule::{Tick, system_time, unix_millis};
 use crate::durable::store::records::{Address, Body, Destination, Position};
@@ -122,10 +123,10 @@ impl<E: DurableEntity> EntityContext<E> {
         set
     }
 
-    /// Removes and returns the name and the arguments of each task that was started and not
-    /// cancelled. [`has_task`](Self::has_task) still reports them. To test an outcome, call its
-    /// handler.
-    pub fn take_tasks(&mut self) -> Vec<(String, E::Command)> {
+    /// Removes and returns the name, if any, and the arguments of each task that was started and
+    /// not cancelled. [`has_task`](Self::has_task) still reports them, so end one with
+    /// [`cancel_task`](Self::cancel_task). To test an outcome, call its handler.
+    pub fn take_tasks(&mut self) -> Vec<(Option<String>, E::Command)> {
         let changes = self.valid_changes().task_changes.take().unwrap_or_default();
 
         let names = changes.names.iter();
@@ -134,9 +135,10 @@ impl<E: DurableEntity> EntityContext<E> {
 
         let mut started = Vec::new();
         for (index, task) in changes.started.into_iter().enumerate() {
-            if changes.names[&*task.summary.name] == Some(index) {
+            if is_current(&changes.names, &task, index) {
                 let command = decode(&task.payload, E::COMMAND_VERSION);
-                started.push((task.summary.name, command));
+                let name = Some(task.summary.name).filter(|name| !name.is_empty());
+                started.push((name, command));
             }
         }
         started

@@ -19,6 +19,8 @@ pub(crate) struct NodeContext {
     pub(crate) partitions: Partitions,
     /// One for each partition.
     pub(crate) writer_queues: Vec<WriterQueue>,
+    /// Held during the attempt of a task that is suspected of ending its process.
+    pub(crate) suspect_turn: tokio::sync::Mutex<()>,
     /// The engines check their invariants only if it is set.
     pub(crate) on_violation: OnceLock<Box<ViolationObserver>>,
 }
@@ -32,6 +34,7 @@ impl NodeContext {
             store,
             writer_queues: partitions.defaults(),
             partitions,
+            suspect_turn: tokio::sync::Mutex::default(),
             on_violation: OnceLock::new(),
         }
     }

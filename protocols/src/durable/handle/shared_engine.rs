@@ -16,8 +16,10 @@ use crate::durable::effects::{Action, Wakeup};
 use crate::durable::engine::Engine;
 use crate::durable::invariant::Violation;
 use crate::durable::schedule::{Now, unix_millis};
+use crate::durable::shard::commit::Progress;
 use crate::durable::shard::context::MessageIds;
 use crate::durable::shard::settings::Settings;
+use crate::durable::store::task_records::TaskSummary;
 use crate::host::WarningLimiter;
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -135,6 +137,16 @@ impl SharedEngine {
         unix_millis(self.node.sharding.wall_time())
     }
 
+    /// Returns whether an attempt of `task` may have run before its current one.
+    pub(crate) fn earlier_progress(&self, task: &TaskSummary) -> Progress {
+        let may_be_lost = self.node.sharding.may_have_been_lost(task.seed.earliest);
+        if task.attempts > 0 || may_be_lost {
+            Progress::MayHaveRun
+        } else {
+            Progress::NotStarted
+        }
+    }
+
     /// Returns the number of suppressed warnings, if one of this `kind` may be logged now.
     pub(crate) fn admit_warning(&self, kind: &'static str) -> Option<u64> {
         self.warnings.lock().admit_key(kind)
@@ -206,7 +218,7 @@ impl SharedEngine {
                 entity_type = &**self.name(),
                 key = &*task.entity,
                 task = task.name,
-                idempotency_key = task.idempotency_key(self.name()),
+                idempotency_key = task.idempotency_key(),
                 error = task.error,
                 "a task without a handler has not succeeded"
             ),

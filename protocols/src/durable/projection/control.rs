@@ -16,7 +16,8 @@ use crate::durable::entity::definition::DurableEntity;
 use crate::durable::entity::keys::key_text;
 use crate::durable::error::CommandError;
 use crate::durable::runtime::EntityRuntime;
-use crate::durable::runtime::resend::Target;
+use crate::durable::runtime::resend::{Attempt, Target};
+use crate::durable::schedule::millis;
 use crate::durable::schedule::unix_millis;
 use crate::durable::shard::feed::Feed;
 use crate::durable::shard::queue::PROJECTION_KEY_PREFIX;
@@ -314,9 +315,13 @@ impl EntityRuntime {
                 runtime: Some(self.clone()),
                 key: key.map(Into::into),
             };
-            let request = |_: &_, _, reply| {
-                let name = name.to_owned();
-                Request::Project(Box::new(ProjectionRequest { name, control }), reply)
+            let request = |_: &_, attempt: Attempt, reply| {
+                let request = ProjectionRequest {
+                    name: name.to_owned(),
+                    control,
+                    remaining: millis(attempt.remaining).saturating_add(1),
+                };
+                Request::Project(Box::new(request), reply)
             };
             target.call(entity_type, timeout, request).await
         })

@@ -14,7 +14,6 @@ use crate::durable::store::record_kind::RecordKind;
 use crate::durable::store::records::{
     MessageId, Position, Queued, ShardKey, StoredParked, TailEntry, decode, encode,
 };
-use crate::durable::store::task_records::TaskSummary;
 
 /// One of the [`passes`](crate::durable::store::record_kind::passes).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -100,8 +99,8 @@ impl Resharder {
                 emit(self.shard_of_key(key)?, key, value)?;
             }
             RecordKind::Task => {
-                let task: TaskSummary = decode(value)?;
-                emit(self.shard_of_entity(&task.entity)?, key, value)?;
+                let entity: &str = decode(value)?;
+                emit(self.shard_of_entity(entity)?, key, value)?;
             }
             RecordKind::Start(position) => {
                 if let Some(new_shard) = self.starts.remove(&position) {

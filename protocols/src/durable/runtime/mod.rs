@@ -23,12 +23,13 @@ use greenroom::codec::CodecError;
 use parking_lot::RwLock;
 
 use self::polls::Polls;
-use self::registered::RegisteredType;
+use self::registered::{MigrateReply, RegisteredType};
 use self::session::Session;
 use self::waiting_polls::WaitingPolls;
 use super::handle::NodeContext;
 use super::partitions::Partitions;
 use super::router::Router;
+use super::sagas::is_unit;
 use super::store::EntityStore;
 use super::store::records::StepReply;
 use crate::sharding::{ShardLease, Sharding};
@@ -50,6 +51,8 @@ struct Shared {
     router: Arc<Router>,
     /// The types that this node hosts, by name.
     types: RwLock<BTreeMap<String, Arc<RegisteredType>>>,
+    /// Those of the types for which it has a client, by name.
+    reply_migrations: RwLock<BTreeMap<&'static str, MigrateReply>>,
     observer: OnceLock<Box<Observer>>,
     before_hosting: OnceLock<Box<HostingHook>>,
     session: Arc<Session>,
@@ -68,6 +71,7 @@ impl EntityRuntime {
             node: Arc::new(NodeContext::new(system, sharding, store)),
             router: Arc::new(Router::new(sharding)),
             types: RwLock::default(),
+            reply_migrations: RwLock::default(),
             observer: OnceLock::new(),
             before_hosting: OnceLock::new(),
             session: Session::new(sharding.unique_number(system)),
@@ -117,16 +121,40 @@ impl EntityRuntime {
         self.shared.types.read().get(name).cloned()
     }
 
-    /// Returns the record of the value in `result`. The reply of an entity is migrated if this node
-    /// has started its type.
-    pub(crate) fn value_of(&self, result: Bytes) -> Result<Bytes, CodecError> {
+    pub(super) fn add_client(&self, name: &'static str, migrate_reply: MigrateReply) {
+        let mut migrations = self.shared.reply_migrations.write();
+        migrations.insert(name, migrate_reply);
+    }
+
+    /// Returns what converts the replies of the entities `name` to the version of this release.
+    pub(super) fn reply_migration(&self, name: &str) -> Result<MigrateReply, CodecError> {
+        let hosted = self.registered(name);
+        let hosted = hosted.and_then(|registered| registered.reply_migration());
+        let of_client = || self.shared.reply_migrations.read().get(name).copied();
+
+        hosted.or_else(of_client).ok_or_else(|| {
+            CodecError::new(format!(
+                "this node cannot read the replies of the entities {name:?}; call \
+                 `Cluster::durable_client` for their type when it starts"
+            ))
+        })
+    }
+
+    /// Returns the record of the value in `result`, in the version of this release. The reply of an
+    /// entity passes the migration of its type, and any other value passes `migrate`.
+    pub(crate) fn read_result(
+        &self,
+        result: Bytes,
+        migrate: &dyn Fn(Bytes) -> Result<Bytes, CodecError>,
+    ) -> Result<Bytes, CodecError> {
         let Some(step) = StepReply::decode(&result)? else {
-            return Ok(result);
+            return migrate(result);
         };
 
-        match self.registered(&step.entity_type) {
-            Some(registered) => registered.migrate_reply(&step.command, step.reply),
-            None => Ok(step.reply),
+        match self.reply_migration(&step.entity_type) {
+            Ok(migrate_reply) => migrate_reply(&step.command, step.reply),
+            Err(_) if is_unit(&step.reply) => Ok(step.reply),
+            Err(error) => Err(error),
         }
     }
 }

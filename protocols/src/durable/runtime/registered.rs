@@ -86,12 +86,8 @@ impl RegisteredType {
         })
     }
 
-    /// Converts the `reply` to `command` to the current version.
-    pub(super) fn migrate_reply(&self, command: &[u8], reply: Bytes) -> Result<Bytes, CodecError> {
-        match self.commands {
-            Some(commands) => (commands.migrate_reply)(command, reply),
-            None => Ok(reply),
-        }
+    pub(super) fn reply_migration(&self) -> Option<MigrateReply> {
+        Some(self.commands?.migrate_reply)
     }
 
     pub(crate) fn has_projections(&self) -> bool {
@@ -111,7 +107,7 @@ impl RegisteredType {
         let strands_work = self.strands_work.load(Ordering::Relaxed);
         match refusal {
             Refusal::Failed(error) if strands_work && !self.has_handler_for(command) => {
-                Refusal::Blocked(error)
+                Refusal::Overloaded(error)
             }
             refusal => refusal,
         }

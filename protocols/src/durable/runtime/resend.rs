@@ -91,7 +91,7 @@ impl Target {
                 }
                 Refusal::Unavailable(_) => {}
                 // The caller must not be told that the command had no effect.
-                Refusal::Overloaded(_) if was_unknown => {}
+                Refusal::Overloaded(_) | Refusal::Backlogged(..) if was_unknown => {}
                 Refusal::Failed(text) if is_unknown => return Err(CommandError::Unknown(text)),
                 refusal => return Err(refusal.into()),
             }

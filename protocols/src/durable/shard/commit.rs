@@ -37,6 +37,13 @@ pub(crate) struct ResendableCall {
     pub(crate) remaining: Duration,
 }
 
+/// How far a task has got, as far as is known.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Progress {
+    NotStarted,
+    MayHaveRun,
+}
+
 /// What the tasks of a shard learn once it is durable.
 pub(crate) enum TaskChange {
     Stored(Arc<StoredTask>),
@@ -69,7 +76,7 @@ pub(crate) struct Commit {
     pub(crate) exceeds_backlog: bool,
     pub(crate) task_changes: Vec<TaskChange>,
     /// The engine adds their records, because only it knows whether an attempt has begun.
-    pub(crate) cancelled_tasks: Vec<StoredTask>,
+    pub(crate) cancelled_tasks: Vec<(StoredTask, Progress)>,
     /// The call whose reply is stored.
     pub(super) call: Option<ResendableCall>,
     /// The entry with that reply, if it is too large for the tail.

@@ -16,6 +16,7 @@ use crate::durable::store::SHARD_BITS;
 use crate::durable::store::records::{
     Address, Body, Destination, MessageId, Position, Queued, TailEntry, encode,
 };
+use crate::durable::store::task_records::Source;
 
 /// The shortest time between two checks of a record in an inbox, so that a short retention costs
 /// little.
@@ -135,7 +136,8 @@ impl<'a> CommitContext<'a> {
         error: TaskError,
     ) {
         if let Some(callback) = &message.callback {
-            let body = callback.body(Err(error), None, message.cause.as_deref().copied());
+            let cause = message.cause.as_deref().copied();
+            let body = callback.body(Err(error), Source::Message, cause);
             self.enqueue_outcome(commit, sender, Arc::new(body));
         }
     }

@@ -6,8 +6,8 @@ use greenroom::codec::CodecError;
 
 use super::bulk::all_keys;
 use super::records::{
-    END, ENTITIES, EVENT, FAILING, FEED, KEYS, Position, REPLIES, SAGAS, STARTS, ShardKey, TASKS,
-    corrupt, decode_text,
+    ATTEMPTS, END, ENTITIES, EVENT, FAILING, FEED, KEYS, Position, REPLIES, SAGAS, STARTS,
+    ShardKey, TASKS, corrupt, decode_text,
 };
 
 pub(crate) enum RecordKind<'a> {
@@ -17,7 +17,7 @@ pub(crate) enum RecordKind<'a> {
     Entity(&'a str),
     /// It belongs to this partition of sagas.
     Saga(u8),
-    /// Its value begins with the summary of a task.
+    /// It belongs to a task, and its value begins with the key of that task's entity.
     Task,
     /// It marks the message at this position.
     Start(Position),
@@ -33,7 +33,7 @@ impl<'a> RecordKind<'a> {
             }
             [FEED, ..] => Ok(Self::FeedRow),
             [SAGAS, partition, ..] => Ok(Self::Saga(*partition)),
-            [TASKS | FAILING, ..] => Ok(Self::Task),
+            [TASKS | FAILING | ATTEMPTS, ..] => Ok(Self::Task),
             [STARTS, ..] => {
                 let (_, position) = Position::split_off(key).ok_or_else(|| corrupt(key))?;
                 Ok(Self::Start(position))

@@ -5,17 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::durable::attempt::{TaskError, TaskState};
-use crate::durable::shard::commit::{Commit, TaskChange};
+use crate::durable::shard::commit::{Commit, Progress, TaskChange};
 use crate::durable::shard::context::CommitContext;
 use crate::durable::store::records::{EntityKeys, encode};
 use crate::durable::store::task_records::{StoredTask, TaskSummary};
-
-/// How far a task has got when it is cancelled.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Progress {
-    NotStarted,
-    MayHaveRun,
-}
 
 impl Commit {
     pub(crate) fn put_task(&mut self, task: Arc<StoredTask>) {
@@ -36,6 +29,7 @@ impl Commit {
         }
         self.delete(EntityKeys(&summary.entity).task(&summary.name, summary.position));
         self.delete(summary.queue_key().encode());
+        self.delete(summary.attempt_key());
 
         self.task_changes
             .push(TaskChange::Deleted(summary.position));
@@ -85,13 +79,26 @@ impl CommitContext<'_> {
         }
     }
 
+    /// Has the engine cancel the pending `task` with `commit`, and reserves the room for that.
+    pub(crate) fn request_cancellation(
+        self,
+        commit: &mut Commit,
+        task: StoredTask,
+        progress: Progress,
+    ) {
+        let mut largest = Commit::default();
+        self.cancel_task(&mut largest, &task, Progress::MayHaveRun);
+        commit.size += largest.size;
+        commit.cancelled_tasks.push((task, progress));
+    }
+
     /// Adds the end of a cancelled `task` to `commit`, and the outcome for its handler.
     pub(crate) fn cancel_task(self, commit: &mut Commit, task: &StoredTask, progress: Progress) {
         let may_have_run = progress == Progress::MayHaveRun;
         let result = Err(TaskError::Cancelled { may_have_run });
         self.end_task(commit, task, &result);
 
-        if let Some(body) = task.outcome(&self.settings.name, result) {
+        if let Some(body) = task.outcome(result) {
             self.enqueue_outcome(commit, &task.summary.entity, Arc::new(body));
         }
     }

@@ -6,6 +6,9 @@
 //! the position of its first task is in memory. The keys of a kind take turns. A turn takes a slot
 //! for the key's oldest lane, and only then is the task read. A new task that finds a free slot
 //! needs no read.
+//!
+//! A shard that is *held* starts no attempt, because it is about to move or the cluster is paused.
+//! It has no lanes then, and they are sought again afterward.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
@@ -16,6 +19,7 @@ use futures::future::{AbortHandle, AbortRegistration};
 use crate::durable::attempt::TaskKind;
 use crate::durable::effects::{Action, Effects};
 use crate::durable::invariant::{Violation, ensure};
+use crate::durable::shard::commit::Progress;
 use crate::durable::shard::state::Ownership;
 use crate::durable::store::records::Position;
 use crate::durable::store::task_records::{StoredTask, TaskKey};
@@ -28,6 +32,8 @@ const MAX_READ_LEN: usize = 64;
 pub(crate) struct TaskTable {
     kinds: BTreeMap<&'static str, KindQueue>,
     shards: BTreeMap<u32, ShardTasks>,
+    /// The shards that are not held, whether or not they are open.
+    released: BTreeSet<u32>,
     jobs: Vec<Job>,
     /// The most slots of each kind.
     max_running: usize,
@@ -39,11 +45,32 @@ pub(crate) struct TaskTable {
 }
 
 pub(crate) enum Job {
-    /// Finds the lanes of a shard that has been opened.
+    /// Finds the attempts that earlier owners have begun in a shard that has been opened.
+    Recover(Ownership),
+    /// Finds the lanes of a shard that has become active.
     Discover(Ownership),
     Read(LaneRead),
     /// It has a slot.
     Attempt(Ownership, Arc<StoredTask>, AbortRegistration),
+}
+
+/// What becomes of a task that has a slot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Admission {
+    Attempt,
+    /// Its attempt is that of an earlier owner, and only the end is left to store.
+    EndInherited,
+    /// It was cancelled, or its shard is held or lost.
+    Denied,
+}
+
+/// Why a stored task must not be started.
+enum Taken {
+    /// It has a slot.
+    Assigned(AbortHandle),
+    Begun(AbortHandle),
+    /// Its deletion is being written.
+    Stopped,
 }
 
 /// A lane that is out of the table while it is read.
@@ -68,9 +95,14 @@ impl LaneRead {
 
 struct ShardTasks {
     ownership: Ownership,
+    /// Whether it may have lanes and begin attempts: it is recovered, and not held.
+    is_active: bool,
     is_discovered: bool,
-    /// The stored tasks that must not be started, each with its attempt if it has had one.
-    taken: BTreeMap<Position, Option<AbortHandle>>,
+    /// The tasks whose attempts an earlier owner has begun, once the shard is recovered.
+    inherited: Option<BTreeSet<Position>>,
+    taken: BTreeMap<Position, Taken>,
+    /// The attempts that have begun, and whose ends are not stored.
+    unfinished: usize,
     /// The numbers of the running reads.
     reads: BTreeSet<u64>,
     /// The deleted tasks that the reads below a number can still return, and that stay taken.
@@ -92,13 +124,30 @@ impl ShardTasks {
 
     fn start(&mut self, task: Arc<StoredTask>) -> Job {
         let (abort, registration) = AbortHandle::new_pair();
-        self.taken.insert(task.summary.position, Some(abort));
+        self.taken
+            .insert(task.summary.position, Taken::Assigned(abort));
         Job::Attempt(self.ownership, task, registration)
     }
 
     fn interrupt(&self, effects: &mut Effects) {
-        for attempt in self.taken.values().flatten() {
-            effects.push(Action::Interrupt(attempt.clone()));
+        for taken in self.taken.values() {
+            if let Taken::Assigned(attempt) | Taken::Begun(attempt) = taken {
+                effects.push(Action::Interrupt(attempt.clone()));
+            }
+        }
+    }
+
+    /// Returns whether an attempt of the task at `position` may have begun.
+    fn progress(&self, position: Position) -> Progress {
+        let is_inherited = match &self.inherited {
+            Some(inherited) => inherited.contains(&position),
+            None => position.id.generation != self.ownership.generation,
+        };
+
+        if is_inherited || matches!(self.taken.get(&position), Some(Taken::Begun(_))) {
+            Progress::MayHaveRun
+        } else {
+            Progress::NotStarted
         }
     }
 }
@@ -307,6 +356,7 @@ impl TaskTable {
         Self {
             kinds: kinds.iter().map(|kind| (kind.name, queue(kind))).collect(),
             shards: BTreeMap::new(),
+            released: BTreeSet::new(),
             jobs: Vec::new(),
             max_running,
             next_read: 0,
@@ -331,23 +381,66 @@ impl TaskTable {
 
         let shard = ShardTasks {
             ownership,
+            is_active: false,
             is_discovered: false,
+            inherited: None,
             taken: BTreeMap::new(),
+            unfinished: 0,
             reads: BTreeSet::new(),
             deleted: VecDeque::new(),
             unknown_kinds: BTreeSet::new(),
         };
         self.shards.insert(ownership.shard, shard);
 
-        self.jobs.push(Job::Discover(ownership));
+        self.jobs.push(Job::Recover(ownership));
         self.needs_runner = true;
+    }
+
+    /// Notes the tasks whose attempts the earlier owners of a shard have begun.
+    pub(crate) fn end_recovery(&mut self, ownership: Ownership, inherited: BTreeSet<Position>) {
+        if let Some(shard) = self.shard(ownership) {
+            shard.inherited = Some(inherited);
+            self.update_activity();
+        }
+    }
+
+    /// Holds all shards except those that are `released`.
+    pub(crate) fn hold_except(&mut self, released: BTreeSet<u32>) {
+        self.released = released;
+        self.update_activity();
+    }
+
+    fn update_activity(&mut self) {
+        let mut held = BTreeSet::new();
+        for (number, shard) in &mut self.shards {
+            let is_active = shard.inherited.is_some() && self.released.contains(number);
+            if is_active == shard.is_active {
+                continue;
+            }
+
+            shard.is_active = is_active;
+            shard.is_discovered = false;
+            self.needs_runner = true;
+            if is_active {
+                self.jobs.push(Job::Discover(shard.ownership));
+            } else {
+                held.insert(*number);
+            }
+        }
+
+        if !held.is_empty() {
+            self.remove_lanes(|shard| held.contains(&shard));
+        }
     }
 
     pub(crate) fn remove_shards(&mut self, is_lost: impl Fn(u32) -> bool, effects: &mut Effects) {
         for (_, shard) in self.shards.extract_if(.., |shard, _| is_lost(*shard)) {
             shard.interrupt(effects);
         }
+        self.remove_lanes(is_lost);
+    }
 
+    fn remove_lanes(&mut self, is_lost: impl Fn(u32) -> bool) {
         for KindQueue { keys, turns, .. } in self.kinds.values_mut() {
             keys.retain(|_, queue| {
                 queue.lanes.retain(|lane| !is_lost(lane.shard));
@@ -379,7 +472,9 @@ impl TaskTable {
     }
 
     pub(crate) fn is_discovering(&self) -> bool {
-        self.shards.values().any(|shard| !shard.is_discovered)
+        let is_released = |number| self.released.contains(number);
+        let mut shards = self.shards.iter();
+        shards.any(|(number, shard)| is_released(number) && !shard.is_discovered)
     }
 
     pub(crate) fn unknown_kinds(&self) -> BTreeSet<&str> {
@@ -395,6 +490,9 @@ impl TaskTable {
         let Some(shard) = shard.filter(|shard| shard.ownership == ownership) else {
             return;
         };
+        if !shard.is_active {
+            return;
+        }
 
         if let Some(queue) = self.kinds.get_mut(task.kind) {
             queue.add_waiting(ownership.shard, task, 1, now);
@@ -418,7 +516,7 @@ impl TaskTable {
         let Some(queue) = self.kinds.get_mut(key.kind) else {
             return;
         };
-        if tasks.taken.contains_key(&key.position) {
+        if !tasks.is_active || tasks.taken.contains_key(&key.position) {
             return;
         }
         self.needs_runner = true;
@@ -436,27 +534,70 @@ impl TaskTable {
     /// Notes that the deletion of a task is durable.
     pub(crate) fn on_deleted(&mut self, shard: u32, position: Position) {
         if let Some(shard) = self.shards.get_mut(&shard) {
+            if let Some(inherited) = &mut shard.inherited {
+                inherited.remove(&position);
+            }
             shard.deleted.push_back((self.next_read, position));
             shard.forget_deleted();
         }
     }
 
-    /// Keeps a task from being attempted further, and returns whether an attempt had begun.
-    pub(crate) fn stop(
-        &mut self,
-        ownership: Ownership,
-        position: Position,
-        effects: &mut Effects,
-    ) -> bool {
-        let Some(shard) = self.shard(ownership) else {
-            return false;
-        };
-        let Some(attempt) = shard.taken.entry(position).or_default() else {
-            return false;
-        };
+    /// Returns whether an attempt of the task at `position` may have begun, and has not ended.
+    pub(crate) fn progress(&self, ownership: Ownership, position: Position) -> Progress {
+        let shard = self.shards.get(&ownership.shard);
+        // A release without any tasks does not look for the attempts of an earlier one.
+        shard.map_or(Progress::MayHaveRun, |shard| shard.progress(position))
+    }
 
-        effects.push(Action::Interrupt(attempt.clone()));
-        true
+    /// Keeps a task from being attempted further.
+    pub(crate) fn stop(&mut self, ownership: Ownership, position: Position, effects: &mut Effects) {
+        if let Some(shard) = self.shard(ownership)
+            && let Some(Taken::Begun(attempt)) = shard.taken.insert(position, Taken::Stopped)
+        {
+            effects.push(Action::Interrupt(attempt));
+        }
+    }
+
+    /// Decides about the task at `position`, which has a slot. Unless that is denied, the caller
+    /// must [finish](Self::finish) it.
+    pub(crate) fn admit(&mut self, ownership: Ownership, position: Position) -> Admission {
+        let Some(shard) = self.shard(ownership) else {
+            return Admission::Denied;
+        };
+        let Some(Taken::Assigned(attempt)) = shard.taken.get(&position) else {
+            return Admission::Denied;
+        };
+        if !shard.is_active {
+            shard.taken.remove(&position);
+            return Admission::Denied;
+        }
+
+        let admission = match shard.progress(position) {
+            Progress::NotStarted => Admission::Attempt,
+            Progress::MayHaveRun => Admission::EndInherited,
+        };
+        shard.taken.insert(position, Taken::Begun(attempt.clone()));
+        shard.unfinished += 1;
+        admission
+    }
+
+    /// Notes that the end of an admitted attempt is stored.
+    pub(crate) fn finish(&mut self, ownership: Ownership) {
+        if let Some(shard) = self.shard(ownership) {
+            shard.unfinished -= 1;
+        }
+    }
+
+    /// Returns whether the end of an attempt in `shard` is not stored yet.
+    pub(crate) fn has_unfinished(&self, shard: u32) -> bool {
+        let shard = self.shards.get(&shard);
+        shard.is_some_and(|shard| shard.unfinished > 0)
+    }
+
+    pub(crate) fn interrupt(&self, shard: u32, effects: &mut Effects) {
+        if let Some(shard) = self.shards.get(&shard) {
+            shard.interrupt(effects);
+        }
     }
 
     /// Drops the attempts in the shards that no longer have one of these leased `epochs`.
@@ -574,7 +715,9 @@ impl TaskTable {
 
         let shard = self.shards.get_mut(&read.ownership.shard);
         if let Some(shard) = shard.filter(|shard| shard.ownership == read.ownership) {
-            tasks.retain(|task| !shard.taken.contains_key(&task.summary.position));
+            let is_free = |task: &StoredTask| !shard.taken.contains_key(&task.summary.position);
+            tasks.retain(|task| shard.is_active && is_free(task));
+            let rest = rest.filter(|_| shard.is_active);
 
             let is_due = |task: &StoredTask| task.summary.position.due <= now;
             while let Some(task) = tasks.pop_front_if(|task| unused > 0 && is_due(task)) {
@@ -682,10 +825,13 @@ impl TaskTable {
                 let turn = waiting.turn.and_then(|turn| queue.turns.get(&turn));
                 ensure(turn == Some(key), "each key that waits has a turn")?;
 
-                let is_open = |lane: &TaskLane| self.shards.contains_key(&lane.shard);
+                let is_active = |lane: &TaskLane| {
+                    let shard = self.shards.get(&lane.shard);
+                    shard.is_some_and(|shard| shard.is_active)
+                };
                 ensure(
-                    !waiting.lanes.is_empty() && waiting.lanes.iter().all(is_open),
-                    "a key waits only for tasks in open shards",
+                    !waiting.lanes.is_empty() && waiting.lanes.iter().all(is_active),
+                    "a key waits only for tasks in active shards",
                 )?;
             }
         }

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::faulty_store::{Faults, FaultyStore};
 use super::node::{CALL_TIMEOUT, KEYS, WAIT, ms, random_key, start_runtime};
 use super::worker::{BACKOFF, Command, Entry, Job, MAX_ATTEMPTS, Worker, World};
-use crate::durable::{CommandTarget, DurableConfig, DurableEntity, TaskError};
+use crate::durable::{CommandTarget, DurableConfig, DurableEntity, TaskError, TaskOutcome};
 
 const CALLS: u64 = 100;
 
@@ -56,13 +56,16 @@ impl Model<'_> {
         }
     }
 
-    fn check_outcome(&mut self, job: Job, outcome: &Result<u64, TaskError>) {
+    fn check_outcome(&mut self, job: Job, outcome: &TaskOutcome<u64>) {
         let attempts = self.check_attempts(job);
 
         if self.cancelled.contains(&job.id) {
-            let Err(TaskError::Cancelled { may_have_run }) = *outcome else {
-                panic!("{job:?} must be cancelled, but has {outcome:?}");
-            };
+            let may_have_run = matches!(outcome, TaskOutcome::Unknown(_));
+            assert_eq!(
+                *outcome,
+                TaskError::Cancelled { may_have_run }.into(),
+                "{job:?}"
+            );
             assert!(
                 may_have_run || attempts == 0,
                 "the attempt of {job:?} must be reported"
@@ -74,13 +77,25 @@ impl Model<'_> {
             return;
         }
 
+        if self.is_fenced && matches!(outcome, TaskOutcome::Unknown(TaskError::Exhausted(_))) {
+            // Attempts that were lost with their shard count too.
+            return self.coverage.add("exhausted", 1);
+        }
+
         let (case, expected) = match (job.failures >= MAX_ATTEMPTS, job.refuses) {
-            (true, _) => ("exhausted", Err(TaskError::Exhausted("down".to_owned()))),
-            (false, true) => ("refused", Err(TaskError::Refused("no".to_owned()))),
-            (false, false) => ("completed", Ok(job.id)),
+            (true, _) => ("exhausted", TaskError::Exhausted("down".to_owned()).into()),
+            (false, true) => ("refused", TaskError::Refused("no".to_owned()).into()),
+            (false, false) => ("completed", TaskOutcome::Done(job.id)),
         };
         assert_eq!(*outcome, expected, "{job:?}");
-        assert_eq!(attempts, MAX_ATTEMPTS.min(job.failures + 1), "{job:?}");
+
+        let needed = MAX_ATTEMPTS.min(job.failures + 1);
+        assert!(
+            attempts == needed || (self.is_fenced && attempts > needed),
+            "{job:?}"
+        );
+        self.coverage
+            .add("lost attempt", u64::from(attempts > needed));
         self.coverage.add(case, 1);
     }
 
@@ -89,12 +104,19 @@ impl Model<'_> {
         let Some(attempts) = self.world.attempts.get(&job.id) else {
             return 0;
         };
-        assert_eq!(attempts[0].1.attempt, 1, "{job:?}");
+        assert!(self.is_fenced || attempts[0].1.attempt == 1, "{job:?}");
 
         for ((earlier, previous), (at, task)) in attempts.iter().zip(&attempts[1..]) {
             assert_eq!(task.idempotency_key, previous.idempotency_key, "{job:?}");
-            if self.is_fenced && task.attempt == previous.attempt {
-                self.coverage.add("repeated attempt", 1);
+            assert!(
+                task.attempt > previous.attempt,
+                "{job:?} must count each attempt"
+            );
+            assert!(
+                task.attempt <= MAX_ATTEMPTS && task.may_be_repeat,
+                "{job:?}"
+            );
+            if self.is_fenced {
                 continue;
             }
 
@@ -208,6 +230,6 @@ fn tasks_end_once_and_keep_their_attempts_under_random_faults() {
     });
 
     coverage.require(["completed", "refused", "exhausted"].map(|case| (case, 1)));
-    let cases = ["cancelled early", "cancelled late", "repeated attempt"];
+    let cases = ["cancelled early", "cancelled late", "lost attempt"];
     coverage.require(cases.map(|case| (case, 1)));
 }

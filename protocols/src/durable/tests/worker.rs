@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::durable::{
     AttemptFuture, DurableEntity, EncodedOutcome, EntityContext, NewTask, Output, StepError, Task,
-    TaskError, TaskKind, Then,
+    TaskKind, TaskOutcome, Then,
 };
 
 pub(super) const MAX_ATTEMPTS: u32 = 3;
@@ -39,7 +39,7 @@ pub(super) enum Command {
     /// Starts, replaces or cancels the task with this name.
     Set(String, Option<Job>),
     Work(Job),
-    End(Job, Result<u64, TaskError>),
+    End(Job, TaskOutcome<u64>),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -49,7 +49,7 @@ pub(super) enum Entry {
         job: Option<Job>,
         had_task: bool,
     },
-    End(Job, Result<u64, TaskError>),
+    End(Job, TaskOutcome<u64>),
 }
 
 /// What has happened outside the store, by the ID of the job.
@@ -92,10 +92,11 @@ impl DurableEntity for Worker {
                 let had_task = context.has_task(&name);
                 if let Some(job) = job {
                     let kind = if job.is_limited { "limited" } else { "free" };
-                    let task = context.run(&name);
+                    let task = context.replace_task(&name);
                     let key = (job.id % 3).to_string();
                     let started = NewTask::start::<u64>(task, kind, &key, &Command::Work(job));
-                    Then::set_handler::<u64>(started.then(), &Command::End(job, Ok(u64::MAX)));
+                    let handler = Command::End(job, TaskOutcome::Done(u64::MAX));
+                    Then::set_handler::<u64>(started.then(), &handler);
                 } else {
                     context.cancel_task(&name);
                 }
@@ -151,7 +152,7 @@ impl DurableEntity for Worker {
             sleep(job.duration).await;
             match (fails, job.refuses) {
                 (true, _) => Err(StepError::unknown("down")),
-                (false, true) => Err(StepError::refused("no")),
+                (false, true) => Err(StepError::confirmed_refusal("no")),
                 (false, false) => Ok(codec::encode(Self::REPLY_VERSION, &job.id)),
             }
         }))

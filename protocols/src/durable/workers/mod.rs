@@ -15,6 +15,7 @@ pub(super) mod permit_server;
 pub(super) mod permits;
 pub(super) mod sender;
 mod store_errors;
+pub(super) mod task_gate;
 pub(super) mod task_runner;
 pub(super) mod timers;
 pub(super) mod waiting;

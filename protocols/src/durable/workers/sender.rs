@@ -185,6 +185,10 @@ impl Sender {
     }
 
     fn complete(&self, (batch, receipts): Sent) {
+        for receipt in receipts.iter().flatten() {
+            self.log_overload(&batch, receipt);
+        }
+
         let (receipts, outage) = match receipts {
             Ok(receipts) => (Some(receipts), None),
             Err(refusal) => (None, Some((batch.link.to.clone(), refusal))),
@@ -209,6 +213,17 @@ impl Sender {
         }
         for settlement in settlements {
             self.log_failure(settlement);
+        }
+    }
+
+    fn log_overload(&self, batch: &DeliveryBatch, receipt: &Receipt) {
+        if let Some(Refusal::Overloaded(error) | Refusal::Backlogged(_, error)) = &receipt.refusal
+            && let Some(suppressed) = self.engine.admit_warning("overloaded")
+        {
+            tracing::warn!(
+                entity_type = &**self.engine.name(), to = %batch.link.to, error, suppressed,
+                "a message or a timer waits until its handler has room"
+            );
         }
     }
 

@@ -1,10 +1,11 @@
 //! [`TaskRunner`]: reads the stored tasks of one type, and attempts them.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -18,13 +19,15 @@ use tracing::field::Empty;
 use tracing::{Span, info_span};
 
 use super::waiting::{RETRY_DELAYS, delay_until};
-use crate::durable::attempt::{AttemptFuture, StepError, Task, TaskKind};
+use crate::durable::attempt::{AttemptFuture, StepError, Task, TaskKind, TaskState};
 use crate::durable::effects::Wakeup;
-use crate::durable::engine::{AttemptResult, Engine, Jobs, Lease};
+use crate::durable::engine::{AttemptResult, Beginning, Engine, Jobs, Lease};
 use crate::durable::handle::{OwnedShard, SharedEngine};
 use crate::durable::router::Router;
+use crate::durable::shard::commit::Progress;
+use crate::durable::shard::state::AwaitedWrite;
 use crate::durable::store::Page;
-use crate::durable::store::records::decode;
+use crate::durable::store::records::{Position, decode, successor};
 use crate::durable::store::task_records::{StoredTask, TaskKey, TaskSummary};
 use crate::durable::task::retries::Setback;
 use crate::durable::task::table::{Job, LaneRead};
@@ -36,6 +39,9 @@ const MIN_PAGE_LEN: usize = 2;
 
 /// The most records in such a page.
 const MAX_PAGE_LEN: usize = 256;
+
+/// How long a suspect waits for its turn. It holds a slot meanwhile, which other tasks may need.
+const TURN_WAIT: Duration = Duration::from_secs(1);
 
 /// The number of failed attempts from which a task is logged.
 const QUIET_ATTEMPTS: u32 = 5;
@@ -52,6 +58,28 @@ pub(crate) struct TaskRunner {
     router: Arc<Router>,
     kinds: Vec<TaskKind>,
     start_attempt: Box<StartAttempt>,
+}
+
+/// An attempt that this node makes.
+struct Attempt<'a> {
+    shard: &'a OwnedShard,
+    kind: &'a TaskKind,
+    task: &'a StoredTask,
+    /// That of the earlier attempts.
+    progress: Progress,
+    span: &'a Span,
+    /// Whether any code of the task's method has run.
+    has_started: AtomicBool,
+}
+
+impl Attempt<'_> {
+    fn interruption(&self) -> Setback {
+        if self.has_started.load(Ordering::Relaxed) {
+            Setback::Interrupted
+        } else {
+            Setback::NotStarted
+        }
+    }
 }
 
 /// Ends the jobs together with the entity type.
@@ -118,6 +146,7 @@ impl TaskRunner {
         for job in jobs {
             let runner = Arc::clone(self);
             match job {
+                Job::Recover(ownership) => system.spawn_task(runner.recover(shard(ownership))),
                 Job::Discover(ownership) => system.spawn_task(runner.discover(shard(ownership))),
                 Job::Read(read) => system.spawn_task(runner.read_lane(shard(read.ownership), read)),
                 Job::Attempt(ownership, task, stop) => {
@@ -151,6 +180,34 @@ impl TaskRunner {
 
 // Reads.
 impl TaskRunner {
+    /// Finds the attempts that the earlier owners of `shard` have begun and not ended.
+    async fn recover(self: Arc<Self>, shard: OwnedShard) {
+        let mut retry = Retry::new(RETRY_DELAYS, &self.engine.node.system);
+        let mut keys = TaskKey::attempts();
+        let mut begun = BTreeSet::new();
+
+        while self.runs_tasks(&shard) {
+            let page = match shard.scan(keys.clone(), MAX_PAGE_LEN).await {
+                Ok(page) => page,
+                Err(refusal) => {
+                    self.log_error("cannot read tasks; retrying", &refusal);
+                    retry.wait().await;
+                    continue;
+                }
+            };
+
+            for (key, _) in &page.records {
+                begun.extend(Position::split_off(key).map(|(_, position)| position));
+                keys.start = successor(key);
+            }
+            if !page.has_more {
+                self.engine
+                    .update(|engine| engine.on_attempts_recovered(shard.ownership, begun));
+                return;
+            }
+        }
+    }
+
     /// Finds the first task of each lane. It jumps over the rest, so a long lane delays no other.
     async fn discover(self: Arc<Self>, shard: OwnedShard) {
         let mut retry = Retry::new(RETRY_DELAYS, &self.engine.node.system);
@@ -253,56 +310,115 @@ impl TaskRunner {
         let kind = self.kind(&summary.kind);
         let kind = kind.expect("only known kinds get a slot");
 
-        let span = self.span(&task);
-        let mut call = Box::pin(Abortable::new(self.call(&shard, kind, &task, &span), stop));
-        // User code can also panic when it is dropped, at its timeout or after an interruption.
-        let result = poll_fn(|cx| match catch_panic(|| call.as_mut().poll(cx)) {
-            Ok(poll) => poll.map(|result| result.unwrap_or(Err(Setback::Interrupted))),
-            Err(panic) => Poll::Ready(Err(Setback::Failed(panic.into()))),
+        // If only one suspect runs at a time, the next crash shows which of them is the cause.
+        let turn = || timeout(TURN_WAIT, self.engine.node.suspect_turn.lock());
+        let turn = OptionFuture::from(task.is_suspect().then(turn)).await;
+
+        let now = self.engine.now();
+        let ownership = shard.ownership;
+        let beginning = self.engine.update(|engine| match turn {
+            None | Some(Ok(_)) => engine.begin_attempt(now, ownership, summary),
+            Some(Err(_)) => engine.postpone_attempt(ownership, summary),
         });
-        let result = result.await;
-        drop(catch_panic(move || drop(call)));
+
+        let progress = self.engine.earlier_progress(summary);
+        let (result, span) = match beginning {
+            None => return,
+            Some(Beginning::Inherited) => (Err(Setback::Crashed), Span::none()),
+            Some(Beginning::Postponed) => (Err(Setback::Postponed), Span::none()),
+            Some(Beginning::AfterWrite(sequence)) => {
+                let span = self.span(&task);
+                let attempt = Attempt {
+                    shard: &shard,
+                    kind,
+                    task: &task,
+                    progress,
+                    span: &span,
+                    has_started: AtomicBool::new(false),
+                };
+                let result = self.call_until_stopped(&attempt, sequence, stop).await;
+                (result, span)
+            }
+        };
         self.log_attempt(summary, &result, span);
 
         let counted = match result {
             Ok(_) => AttemptResult::Succeeded,
-            Err(Setback::Interrupted) => AttemptResult::Interrupted,
+            Err(Setback::Interrupted | Setback::NotStarted | Setback::Postponed) => {
+                AttemptResult::Interrupted
+            }
             Err(_) => AttemptResult::Failed,
         };
         self.engine
             .update(|engine| engine.on_attempt_ended(summary, counted));
 
         let end = AttemptEnd {
-            owner: shard.ownership.owner,
+            owner: ownership.owner,
             task: Arc::clone(&task),
-            sequel: self.sequel(kind, &task, result),
+            sequel: self.sequel(kind, &task, progress, result),
         };
+        if beginning == Some(Beginning::Inherited) {
+            self.log_suspicion(&end.sequel);
+        }
         self.store_end(&shard, Arc::new(end)).await;
         self.engine
-            .update(|engine| engine.on_attempt_stored(summary));
+            .update(|engine| engine.on_attempt_stored(ownership, summary));
     }
 
-    /// Calls the method of `task`.
-    async fn call(
+    /// Calls the method of the task once the write `sequence` has stored that the attempt begins.
+    async fn call_until_stopped(
         &self,
-        shard: &OwnedShard,
-        kind: &TaskKind,
-        task: &StoredTask,
-        span: &Span,
+        attempt: &Attempt<'_>,
+        sequence: u64,
+        stop: AbortRegistration,
     ) -> Result<EncodedResult, Setback> {
-        let attempt = task.summary.next_attempt(self.engine.name());
-        let mut call = (self.start_attempt)(task, attempt).map_err(Setback::Undecodable)?;
+        let call = async {
+            // A write that has failed is repeated until the shard is lost, which stops this.
+            let mut retry = Retry::new(RETRY_DELAYS, &self.engine.node.system);
+            let begun = AwaitedWrite::Sequence(sequence);
+            while attempt.shard.flush(begun).await.is_err() {
+                retry.wait().await;
+            }
+            self.call(attempt).await
+        };
+
+        let mut call = Box::pin(Abortable::new(call, stop));
+        // User code can also panic when it is dropped, at its timeout or after an interruption.
+        let result = poll_fn(|cx| match catch_panic(|| call.as_mut().poll(cx)) {
+            Ok(poll) => poll.map(|result| result.unwrap_or_else(|_| Err(attempt.interruption()))),
+            Err(panic) => Poll::Ready(Err(Setback::Failed(panic.into()))),
+        });
+        let result = result.await;
+
+        drop(catch_panic(move || drop(call)));
+        result
+    }
+
+    async fn call(&self, attempt: &Attempt<'_>) -> Result<EncodedResult, Setback> {
+        let argument = Task {
+            may_be_repeat: attempt.progress == Progress::MayHaveRun,
+            ..attempt.task.summary.next_attempt()
+        };
+        if argument.may_be_repeat && attempt.kind.max_attempts == Some(1) {
+            let error = "its only attempt may have been made before a restore";
+            return Err(Setback::Failed(StepError::unknown(error)));
+        }
+
+        let call = (self.start_attempt)(attempt.task, argument);
+        let mut call = call.map_err(Setback::Undecodable)?;
 
         let call = poll_fn(|cx| {
             // Checked each time, because a paused process can get here before anything else.
-            if shard.check_lease().is_err() {
-                return Poll::Ready(Err(Setback::Interrupted));
+            if attempt.shard.check_lease().is_err() {
+                return Poll::Ready(Err(attempt.interruption()));
             }
-            span.in_scope(|| call.as_mut().poll(cx))
-                .map_err(Setback::Failed)
+
+            attempt.has_started.store(true, Ordering::Relaxed);
+            let polled = attempt.span.in_scope(|| call.as_mut().poll(cx));
+            polled.map_err(Setback::Failed)
         });
 
-        let limit = kind.attempt_timeout;
+        let limit = attempt.kind.attempt_timeout;
         match timeout(limit, Deadline::after(limit).scope(call)).await {
             Ok(result) => result,
             Err(_) => Err(Setback::Failed(StepError::Unknown(format!(
@@ -315,6 +431,7 @@ impl TaskRunner {
         &self,
         kind: &TaskKind,
         task: &StoredTask,
+        progress: Progress,
         result: Result<EncodedResult, Setback>,
     ) -> Sequel {
         match (result, &task.callback) {
@@ -328,7 +445,7 @@ impl TaskRunner {
                 }
 
                 let random = self.engine.node.system.random();
-                setback.sequel(kind, task, self.engine.wall_time(), random)
+                setback.sequel(kind, task, progress, self.engine.wall_time(), random)
             }
         }
     }
@@ -374,6 +491,39 @@ impl TaskRunner {
         span
     }
 
+    /// Names a task that was running in repeated crashes. Each is logged, because any of them can
+    /// be the cause.
+    fn log_suspicion(&self, sequel: &Sequel) {
+        let Sequel::Retry(next) = sequel else {
+            return;
+        };
+
+        let entity_type = &**self.engine.name();
+        let key = &*next.summary.entity;
+        let task = &*next.summary.name;
+        let kind = &*next.summary.kind;
+        let crashes = next.crashes;
+        if next.summary.state == TaskState::Parked {
+            tracing::error!(
+                entity_type,
+                key,
+                task,
+                kind,
+                crashes,
+                "parked a task that seems to end its process; see `greenroom tasks list`"
+            );
+        } else if next.is_suspect() {
+            tracing::warn!(
+                entity_type,
+                key,
+                task,
+                kind,
+                crashes,
+                "a task was running in repeated crashes; such tasks are retried one at a time"
+            );
+        }
+    }
+
     /// Logs the end of an attempt, and ends its `span`.
     fn log_attempt(&self, task: &TaskSummary, result: &Result<EncodedResult, Setback>, span: Span) {
         let entity_type = &**self.engine.name();
@@ -382,9 +532,10 @@ impl TaskRunner {
 
         let outcome = match result {
             Ok(_) => "succeeds",
-            Err(Setback::Failed(StepError::Refused(_))) => "is refused",
+            Err(Setback::Failed(error)) if error.is_refusal() => "is refused",
             Err(Setback::Failed(_) | Setback::Undecodable(_)) => "fails",
-            Err(Setback::Interrupted) => "is interrupted",
+            Err(Setback::Interrupted | Setback::Crashed | Setback::NotStarted) => "is interrupted",
+            Err(Setback::Postponed) => "waits for its turn",
         };
         tracing::trace!(
             target: TARGET,

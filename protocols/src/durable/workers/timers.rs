@@ -35,6 +35,8 @@ impl TimerReader {
     pub(crate) async fn run(self) -> Infallible {
         let mut retry = Retry::new(RETRY_DELAYS, &self.engine.node.system);
         loop {
+            self.engine.node.sharding.resumed().await;
+
             let now = self.engine.wall_time();
             let due = self
                 .engine

@@ -119,6 +119,10 @@ impl Entry {
 impl DurableEntity for Entry {
     const NAME: &'static str = "greenroom.choreographies";
 
+    /// Nothing is outstanding when an entry expires, and the number of the run tells the sagas of
+    /// one ID apart.
+    const KEEPS_MARKS: bool = false;
+
     type Key = String;
     type State = EntryState;
     type Event = NoEvents;

@@ -71,7 +71,7 @@ pub(crate) const STEP_TYPE_PREFIX: &str = "greenroom.steps.";
 /// # Limits
 ///
 /// - A saga needs the store of the entities, and waits while no node runs one of its steps.
-///   `greenroom tasks` lists the steps that fail.
+///   `greenroom tasks list` lists the steps that fail.
 /// - With *n* steps, it sends about *n*² messages. Its ID is retained for at least a minute.
 /// - Its input and each result are limited to a quarter of a commit, divided by *n* + 1: about 60
 ///   kB for three steps in a replicated log. A step with a larger result completes and logs an

@@ -12,7 +12,8 @@ use super::Service;
 use super::entry::{Entry, EntryCommand};
 use crate::durable::{
     AttemptFuture, CommandTarget, DurableEntity, EncodedOutcome, EntityContext, EntityRuntime,
-    NewTask, NoEvents, Output, StepError, Task, TaskError, TaskKind, Then,
+    MAX_UNCONFIRMED_REFUSALS, NewTask, NoEvents, Output, StepError, Task, TaskError, TaskKind,
+    TaskOutcome, Then,
 };
 use crate::saga::input::AnyInput;
 use crate::saga::{AnyDefinition, SagaError, StepContext, StepWrites};
@@ -64,7 +65,7 @@ pub(super) enum ParticipantCommand {
         saga: Saga,
         progress: Progress<Bytes>,
     },
-    Ended(Option<Result<StepStatus<Bytes>, TaskError>>),
+    Ended(Option<TaskOutcome<StepStatus<Bytes>>>),
 }
 
 impl Participant {
@@ -161,7 +162,7 @@ impl Participant {
                 StepAction::Compensate => COMPENSATE,
             };
             let attempt = ParticipantCommand::Attempt { saga, progress };
-            let task = NewTask::start::<StepStatus<Bytes>>(ctx.run(kind), kind, "", &attempt);
+            let task = NewTask::start::<StepStatus<Bytes>>(ctx.run_named(kind), kind, "", &attempt);
             Then::set_handler(task.then(), &ParticipantCommand::Ended(None));
             ctx.state_mut().is_busy = true;
         }
@@ -184,20 +185,40 @@ impl Participant {
         &self,
         saga: Saga,
         progress: Progress<Bytes>,
+        task: &Task,
     ) -> Result<StepStatus<Bytes>, StepError> {
         let (definition, step) = self.definition(&saga)?;
-        let context = self.context(definition, &saga, &progress)?;
+        let context = || self.context(definition, &saga, &progress);
         let handlers = &definition.steps[step];
+        let kind = definition.graph.kind_of(step);
 
-        if progress.next_action(&definition.graph, step) == Some(StepAction::Compensate) {
-            return match (handlers.compensate)(context).await {
-                Err(StepError::Refused(reason)) => Err(StepError::Unknown(reason)),
+        let compensate = async || {
+            let mut context = context()?;
+            context.unknown_steps = vec![definition.names[step].clone()];
+            match (handlers.compensate)(context).await {
+                Err(error) if error.is_refusal() => Err(StepError::unknown(error)),
                 result => result.map(|()| StepStatus::Compensated),
-            };
+            }
+        };
+        if progress.next_action(&definition.graph, step) == Some(StepAction::Compensate) {
+            return compensate().await;
         }
 
+        let result = match (handlers.execute)(context()?).await {
+            // An earlier attempt may have had an effect, which must be undone or looked up.
+            Err(refusal @ StepError::Refused(_)) if task.may_be_repeat => match kind {
+                _ if task.attempt < MAX_UNCONFIRMED_REFUSALS => {
+                    Err(refusal.after_unknown_attempt())
+                }
+                Some(StepKind::Compensatable) => return compensate().await,
+                Some(StepKind::Pivot) => (handlers.resolve)(context()?).await,
+                _ => Err(refusal),
+            },
+            result => result,
+        };
+
         let limit = self.service.max_value_size(definition);
-        match (handlers.execute)(context).await {
+        match result {
             Ok(result) if result.len() > limit => {
                 let step = &*self.step;
                 let size = result.len();
@@ -210,7 +231,7 @@ impl Participant {
                 );
                 Ok(StepStatus::Completed(Bytes::new()))
             }
-            Err(StepError::Refused(reason)) => match definition.graph.kind_of(step) {
+            Err(StepError::Refused(reason) | StepError::ConfirmedRefusal(reason)) => match kind {
                 Some(StepKind::Retriable) => Err(StepError::Unknown(reason)),
                 _ => Ok(StepStatus::Compensated),
             },
@@ -252,6 +273,9 @@ impl DurableEntity for Participant {
     /// Only for traces, because each step has a type of its own.
     const NAME: &'static str = "greenroom.steps";
 
+    /// No key is used again, and nothing is outstanding when a participant deletes itself.
+    const KEEPS_MARKS: bool = false;
+
     type Key = String;
     type State = View;
     type Event = NoEvents;
@@ -283,12 +307,17 @@ impl DurableEntity for Participant {
                 }
                 ctx.state_mut().reports.push(report);
             }
-            ParticipantCommand::Ended(Some(Err(TaskError::Cancelled { may_have_run }))) => {
-                ctx.state_mut().is_in_doubt = may_have_run;
-                ctx.state_mut().is_busy = false;
-            }
             ParticipantCommand::Ended(Some(outcome)) => {
-                status = Some(outcome?);
+                match outcome {
+                    TaskOutcome::Done(reached) => status = Some(reached),
+                    TaskOutcome::Refused(TaskError::Cancelled { .. }) => {}
+                    TaskOutcome::Unknown(TaskError::Cancelled { .. }) => {
+                        ctx.state_mut().is_in_doubt = true;
+                    }
+                    TaskOutcome::Refused(error) | TaskOutcome::Unknown(error) => {
+                        return Err(error.into());
+                    }
+                }
                 ctx.state_mut().is_busy = false;
             }
             ParticipantCommand::Attempt { .. } | ParticipantCommand::Ended(None) => {
@@ -300,13 +329,17 @@ impl DurableEntity for Participant {
         Output::new(Self::REPLY_VERSION, &(), None)
     }
 
-    fn attempt_task(entity: Self, command: ParticipantCommand, _: Task) -> Option<AttemptFuture> {
+    fn attempt_task(
+        entity: Self,
+        command: ParticipantCommand,
+        task: Task,
+    ) -> Option<AttemptFuture> {
         let ParticipantCommand::Attempt { saga, progress } = command else {
             return None;
         };
 
         Some(Box::pin(async move {
-            let status = entity.attempt(saga, progress).await?;
+            let status = entity.attempt(saga, progress, &task).await?;
             Ok(codec::encode(Self::REPLY_VERSION, &status))
         }))
     }

@@ -1,8 +1,8 @@
 //! [`Active`]: a saga in memory, with its state machine, its attempts and its errors.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
-use std::mem::take;
+use std::mem::{replace, take};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
@@ -29,6 +29,7 @@ use super::wire::{Answer, Caller, SagaResult, Starter};
 use crate::durable::{StepId, TARGET, encode};
 use crate::host::retry_delay;
 use crate::saga::stand_in::StandIn;
+use crate::saga::step_context::attempt_timed_out;
 use crate::saga::{
     Aborted, ActiveSaga, AnyDefinition, Executor, FailedStep, Outputs, SagaInput, StepContext,
     StepError, StepWrites, WaitingStep,
@@ -143,6 +144,8 @@ pub(super) struct Active {
     pub(super) suspension: Option<Box<Suspension>>,
     /// By step.
     errors: BTreeMap<usize, Failures>,
+    /// The steps of which an earlier attempt may have had an effect.
+    in_doubt: BTreeSet<usize>,
     has_new_errors: bool,
     pub(super) has_stored_errors: bool,
     /// The records to store with the outcome of a step, or with that of its compensation.
@@ -213,6 +216,7 @@ impl Active {
             aborted: None,
             suspension: None,
             errors: BTreeMap::new(),
+            in_doubt: BTreeSet::new(),
             has_new_errors: false,
             has_stored_errors: false,
             step_writes: BTreeMap::new(),
@@ -280,6 +284,13 @@ impl Active {
 
         for entry in log {
             saga.append(entry);
+        }
+
+        // The start of an attempt is not stored, so the last owner may have made any that was due.
+        if let Place::Running(_) = saga.place {
+            let steps = saga.machine.steps().iter().enumerate();
+            let begun = steps.filter(|(_, state)| matches!(state, StepState::Executing(_)));
+            saga.in_doubt = begun.map(|(step, _)| step).collect();
         }
         Ok(saga)
     }
@@ -423,7 +434,7 @@ impl Active {
         key.completed_earlier = self.earlier_outputs.contains_key(name);
 
         let writes = StepWrites::default();
-        let context = StepContext::new(
+        let mut context = StepContext::new(
             Arc::clone(&self.id),
             Arc::clone(&self.input.value),
             Arc::new(key),
@@ -433,7 +444,16 @@ impl Active {
             Some(id),
         );
 
+        if handler == Handler::Compensate {
+            context.unknown_steps = self.unknown_steps();
+        }
+
         let handlers = &definition.steps[step];
+        let mut limit = definition.step_configs[step].attempt_timeout;
+        if handlers.is_on_entity() {
+            context.attempt_timeout = replace(&mut limit, Duration::MAX);
+        }
+
         let call = match handler {
             Handler::Execute => (handlers.execute)(context),
             Handler::Resolve => (handlers.resolve)(context),
@@ -442,7 +462,6 @@ impl Active {
                 .boxed(),
         };
 
-        let limit = definition.step_configs[step].attempt_timeout;
         let (call, abort) = abortable(guard(call, limit, span));
         self.attempts.push(RunningAttempt {
             step,
@@ -458,6 +477,21 @@ impl Active {
                 writes,
             })
         })
+    }
+
+    /// Returns the names of the steps whose effects may remain, although they have no result.
+    fn unknown_steps(&self) -> Vec<String> {
+        let is_unknown = |(_, state): &(usize, &StepState<Bytes>)| {
+            matches!(
+                state,
+                StepState::Executing(_) | StepState::Compensating(_) | StepState::Stuck
+            )
+        };
+
+        let steps = self.machine.steps().iter().enumerate().filter(is_unknown);
+        let names = steps.map(|(step, _)| &self.definition.names[step]);
+        let names = names.filter(|name| !self.outputs.contains_key(*name));
+        names.cloned().collect()
     }
 
     /// Passes the result of an attempt to the machine. A commit has room for `max_size` bytes of
@@ -521,6 +555,13 @@ impl Active {
         } = attempted;
         let size = size_of_writes(&writes);
 
+        // The resolution of a pivot has looked up the key by definition.
+        let is_in_doubt = handler == Handler::Execute && !self.in_doubt.insert(step);
+        let result = match result {
+            Err(error) if is_in_doubt => Err(error.after_unknown_attempt()),
+            result => result,
+        };
+
         match result {
             Ok(_) if size > max_size => {
                 let error = format!("its records take {size} bytes, but the limit is {max_size}");
@@ -534,7 +575,8 @@ impl Active {
                 }
                 StepOutcome::Completed(self.limit_result(step, value, max_size - size))
             }
-            Err(StepError::Refused(reason)) => {
+            Err(StepError::Refused(reason) | StepError::ConfirmedRefusal(reason)) => {
+                self.in_doubt.remove(&step);
                 self.note_error(step, reason);
                 StepOutcome::Refused
             }
@@ -712,12 +754,8 @@ async fn guard(
         let polled = catch_panic(|| span.in_scope(|| call.as_mut().poll(cx)));
         polled.unwrap_or_else(|panic| Poll::Ready(Err(panic.into())))
     });
-    let late = |_| {
-        StepError::Unknown(format!(
-            "the attempt exceeded `attempt_timeout` ({limit:?})"
-        ))
-    };
 
+    let late = |_| attempt_timed_out(limit);
     let result = timeout(limit, call).await.map_err(late).flatten();
     if let Err(error) = &result {
         span.record("otel.status_description", display(error));
@@ -736,7 +774,7 @@ fn log_step(
     let action = handler.name();
     let outcome = match result {
         Ok(_) => "succeeds",
-        Err(StepError::Refused(_)) => "is refused",
+        Err(error) if error.is_refusal() => "is refused",
         Err(_) => "has an unknown outcome",
     };
 

@@ -12,7 +12,7 @@ use super::stored::{Entry, Place, RUNNING, WAITING};
 use crate::durable::sagas::key_of;
 use crate::durable::{
     Address, BacklogLimit, Commit, Destination, EntityKeys, MAX_MILLIS, Position, Queued, Refusal,
-    ShardKey, TaskError, encode, millis,
+    ShardKey, Source, TaskError, encode, millis,
 };
 
 /// The numbers of runs that one write of the head reserves.
@@ -253,7 +253,8 @@ impl SagaPartition {
             Err(aborted) => Err(TaskError::Refused(aborted.to_string())),
         };
 
-        let body = starter.callback.body(result, None, saga.started_by);
+        let source = Source::Saga(Arc::clone(&self.sagas.name));
+        let body = starter.callback.body(result, source, saga.started_by);
         let sender = key_of(self.keys.partition).into();
         let to = starter.entity.clone();
         self.shard

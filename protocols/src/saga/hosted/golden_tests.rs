@@ -8,7 +8,7 @@ use crate::durable::Refusal;
 #[test]
 fn orders_match_their_fixture() {
     check(
-        "sagas@1",
+        "sagas@2",
         &[
             ("message", cbor!(Order, Debug)),
             ("reply", cbor!(Result<Answer, Refusal>)),

@@ -7,8 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
+use greenroom::codec::CodecError;
 use greenroom::{Actor, ActorResult, Context, Failure, SpawnError, StopReason};
 use greenroom_protocols_core::saga::SagaPlan;
 use parking_lot::Mutex;
@@ -293,6 +295,10 @@ impl SagaHost {
 impl SagaRecipient for SagaHost {
     fn input_version(&self) -> u32 {
         self.definitions[0].version
+    }
+
+    fn migrate_result(&self, record: Bytes) -> Result<Bytes, CodecError> {
+        self.definitions[0].migrate_saga_result(record)
     }
 
     fn deliver<'a>(

@@ -469,6 +469,8 @@ impl SagaPartition {
         let id = Arc::clone(&saga.id);
         let number = saga.number;
         self.events.push(Box::pin(async move {
+            shard.engine.node.sharding.resumed().await;
+
             // Checked right before the handler, which a paused process may reach much later.
             if shard.check_lease().is_err() {
                 return Event::LeaseLost;

@@ -27,7 +27,7 @@ pub(super) struct Order {
 }
 
 impl RemoteMessage for Order {
-    const NAME: &'static str = "greenroom/sagas@1";
+    const NAME: &'static str = "greenroom/sagas@2";
     const IS_LOSS_TOLERANT: bool = true;
 }
 

@@ -258,7 +258,7 @@ fn empty_shards_stay_empty_if_another_one_has_a_newer_format() {
             entity_type: "sums".into(),
             shard: 5,
             sequence: 1,
-            changes: BTreeMap::from([(vec![0], Some(vec![2, 0, 0, 1]))]),
+            changes: BTreeMap::from([(vec![0], Some(vec![99, 0, 0, 1]))]),
             ..ShardWrite::default()
         };
         store.write(&[Arc::new(write)]).await.unwrap();

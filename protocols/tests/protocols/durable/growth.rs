@@ -35,7 +35,7 @@ impl Cart {
 }
 
 #[test]
-fn only_the_number_of_its_last_event_remains_of_a_deleted_entity() {
+fn only_one_small_record_remains_of_a_deleted_entity() {
     testkit::run(1, async |system| {
         let store = Arc::new(CustomStore::default());
         let runtime = start_sharded_runtime(&system, store.clone(), 2).await;
@@ -91,7 +91,8 @@ fn only_the_number_of_its_last_event_remains_of_a_deleted_entity() {
         let is_new = |key: &Vec<u8>| !rounds[0].contains_key(key);
         let added = rounds[1].iter().filter(|(key, _)| is_new(key));
         let sizes: Vec<_> = added.map(|(key, value)| key.len() + value.len()).collect();
-        let size = "carts".len() + "cart-1-00".len() + 5;
-        assert_eq!(sizes, [size; CARTS_PER_ROUND]);
+        let max_size = "carts".len() + "cart-1-00".len() + 20;
+        assert_eq!(sizes.len(), CARTS_PER_ROUND);
+        assert!(sizes.iter().all(|size| *size <= max_size), "{sizes:?}");
     });
 }

@@ -201,8 +201,8 @@ impl StateMachine for NextFormat {
     type Command = u64;
     type Response = ();
 
-    const VERSION: u32 = 2;
-    const STATE_VERSION: u32 = 2;
+    const VERSION: u32 = 99;
+    const STATE_VERSION: u32 = 99;
 
     fn apply(&mut self, amount: u64) {
         self.0 += amount;
@@ -232,7 +232,7 @@ fn entity_store_refuses_a_newer_log_and_keeps_its_data() {
             Ok(log.read(|_| ()).await?)
         });
         let error = opened.unwrap_err().to_string();
-        assert!(error.contains("no migration from version 2"), "{error}");
+        assert!(error.contains("no migration from version 99"), "{error}");
         assert_eq!(add(0).unwrap(), count);
     }
 }

@@ -5,7 +5,7 @@ use std::future::{pending, ready};
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::codec::{CodecError, Stored};
+use greenroom::codec::{self, CodecError, Stored};
 use greenroom::durable::{CommandTarget, DurableConfig, DurableEntity, EntityContext, Output};
 use greenroom::unstable::durable::EntityRuntime;
 use greenroom::unstable::durable::store::ReplicatedEntityStore;
@@ -309,7 +309,7 @@ impl Store {
         let result = value.clone().filter(|_| self == Self::SagaResult);
         let ship =
             move |ctx: StepContext<Option<T>>| {
-                let result = ctx.output_of_with("charge", T::load);
+                let result = ctx.output_of::<Option<T>>("charge");
                 drop(report.try_send(
                     result.map(|output| output.flatten().or_else(|| ctx.input().clone())),
                 ));
@@ -318,6 +318,7 @@ impl Store {
 
         let definition = SagaDefinition::builder("order")
             .version(T::VERSION, T::load)
+            .migrate_results(|_, result| codec::encode(T::VERSION, &T::load(result)?).map(Some))
             .retriable("charge", [], move |_| ready(Ok(result.clone())))
             .retriable("ship", ["charge"], ship)
             .build()?;

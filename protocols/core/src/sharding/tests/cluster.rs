@@ -147,7 +147,7 @@ impl Cluster {
                     PeerInput::Assigned(epoch)
                 }
                 ShardMapCommand::RecordLease(epoch, _) => PeerInput::LeaseRecorded(epoch),
-                ShardMapCommand::ClaimCoordinator => panic!("expected no claim by a coordinator"),
+                other => panic!("a coordinator does not propose {other:?}"),
             };
 
             self.world.input(node, committed);

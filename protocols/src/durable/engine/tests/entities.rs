@@ -11,11 +11,11 @@ use super::{KINDS, Run};
 use crate::durable::attempt::TaskState;
 use crate::durable::delivery::dispatcher::Continuation;
 use crate::durable::engine::{BacklogLimit, Lookup};
-use crate::durable::shard::commit::Commit;
+use crate::durable::shard::commit::{Commit, Progress};
 use crate::durable::shard::queue::Route;
 use crate::durable::shard::state::{AwaitedWrite, Ownership};
 use crate::durable::store::records::{
-    Address, CallId, FeedEntry, Position, Queued, ShardKey, decode,
+    Address, CallId, FeedEntry, KeySeed, Position, Queued, ShardKey, decode,
 };
 use crate::durable::store::task_records::{StoredTask, TaskKey, TaskSummary};
 use crate::durable::tests::faulty_store::SHARDS;
@@ -120,13 +120,15 @@ impl Run {
             error: None,
             state: TaskState::Pending,
             position,
+            seed: KeySeed::default(),
         };
         commit.put_task(Arc::new(StoredTask {
             summary,
             payload: Bytes::new(),
             callback: None,
             cause: None,
-            delay: None,
+            refusals: 0,
+            crashes: 0,
         }));
 
         self.model.add_work(ownership.shard, position.id, None);
@@ -204,7 +206,7 @@ impl Run {
         let id = task.summary.position.id;
 
         let mut commit = self.model.begin_commit();
-        commit.cancelled_tasks.push(task);
+        commit.cancelled_tasks.push((task, Progress::NotStarted));
         self.model.end_task(ownership, id);
         self.commit(ownership, commit);
 

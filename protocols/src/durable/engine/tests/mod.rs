@@ -8,7 +8,7 @@ mod entities;
 mod model;
 mod workers;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,7 +27,9 @@ use crate::durable::partitions::Partitions;
 use crate::durable::schedule::Now;
 use crate::durable::shard::queue::PROJECTION_KEY_PREFIX;
 use crate::durable::shard::settings::Settings;
+use crate::durable::shard::state::Shard;
 use crate::durable::tests::faulty_store::{FaultyStore, SHARDS};
+use crate::durable::wire::{Control, ProjectionRequest, Response};
 
 const STEPS: usize = 400;
 const MAX_RUNNING_TASKS: usize = 2;
@@ -51,6 +53,8 @@ struct Run {
     time: u64,
     /// The epoch of each shard that is assigned to the node.
     epochs: Vec<Option<u64>>,
+    /// The shards in which attempts may begin.
+    released: BTreeSet<u32>,
     /// The workers that sleep. The others can run, unless they wait for their I/O.
     sleeping: BTreeMap<Wakeup, Sleep>,
     in_flight: Vec<Io>,
@@ -82,6 +86,7 @@ impl Run {
             model: Model::default(),
             time: START,
             epochs: vec![Some(1); SHARDS as usize],
+            released: BTreeSet::new(),
             sleeping: BTreeMap::new(),
             in_flight: Vec::new(),
             entering: Vec::new(),
@@ -89,6 +94,7 @@ impl Run {
             coverage: Coverage::default(),
         };
         run.add_projection();
+        run.release((0..SHARDS).collect());
         run
     }
 
@@ -154,7 +160,10 @@ impl Run {
             0 => self.model.fence(shard),
             1 => self.assign(shard, None),
             2..6 => self.assign(shard, self.epochs[shard as usize].or(Some(self.time))),
-            6..20 => self.time += self.rng.random_below(60),
+            6 => self.release(&self.released ^ &BTreeSet::from([shard])),
+            7 => self.control_projection(shard, Control::Pause),
+            8 => self.control_projection(shard, Control::Resume),
+            9..20 => self.time += self.rng.random_below(60),
             20..60 => self.run_command(shard),
             60..120 => {
                 let runnable = self.runnable();
@@ -179,6 +188,28 @@ impl Run {
         self.epochs[shard as usize] = epoch;
         let partition = self.engine.partition_of(shard);
         self.sleeping.remove(&Wakeup::Claims(partition));
+    }
+
+    fn release(&mut self, shards: BTreeSet<u32>) {
+        self.released.clone_from(&shards);
+        self.update(|engine, _| engine.hold_tasks_except(shards));
+    }
+
+    fn control_projection(&mut self, shard: u32, control: Control) {
+        // The request comes from an entity, which only an open shard has.
+        let is_open = self.engine.shards.get(shard).is_some_and(Shard::is_open);
+        let Some(ownership) = self.engine.ownership_of(shard).filter(|_| is_open) else {
+            return;
+        };
+
+        let request = ProjectionRequest {
+            name: PROJECTION.to_owned(),
+            control,
+            remaining: 100,
+        };
+        self.update(|engine, now| {
+            engine.control_projection(now, ownership, "a", None, &request, Response::ignored());
+        });
     }
 
     fn is_asleep(&self, worker: Wakeup) -> bool {
@@ -239,6 +270,7 @@ impl Run {
     /// Ends the faults, and runs until all workers sleep without a time.
     fn drain(&mut self) {
         self.has_faults = false;
+        self.release((0..SHARDS).collect());
         for shard in 0..SHARDS {
             self.assign(shard, self.epochs[shard as usize].or(Some(self.time)));
         }
@@ -250,6 +282,14 @@ impl Run {
             }
             for shard in 0..SHARDS {
                 self.retry_parked(shard);
+                if self
+                    .engine
+                    .projections
+                    .cursor(shard, PROJECTION)
+                    .is_some_and(|cursor| cursor.stored.is_paused)
+                {
+                    self.control_projection(shard, Control::Resume);
+                }
             }
 
             if self.runnable().is_empty() {
@@ -294,6 +334,8 @@ fn engine_matches_the_model_and_asks_for_all_work_under_random_faults() {
         "retried parked entry",
         "cancelled timer",
         "cancelled attempt",
+        "denied attempt",
+        "inherited attempt",
         "full dispatcher",
     ];
     coverage.require(cases.map(|case| (case, 1)));

@@ -225,7 +225,7 @@ impl Model {
 
             // From the replies to the queue, and the tasks.
             let pending = ShardKey::Replies(0).encode()..ShardKey::all().end;
-            for keys in [pending, TaskKey::all()] {
+            for keys in [pending, TaskKey::all(), TaskKey::attempts()] {
                 let records = self.read(shard, keys, 1).records;
                 assert_eq!(records, [], "finished work must leave no record");
             }

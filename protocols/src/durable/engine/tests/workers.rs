@@ -13,7 +13,8 @@ use crate::durable::cursor::rounds::{Part, PlanRequest};
 use crate::durable::delivery::dispatcher::DeliveryBatch;
 use crate::durable::delivery::queues::UnreadSpan;
 use crate::durable::effects::Wakeup;
-use crate::durable::engine::{AttemptResult, DueEntries, Lease};
+use crate::durable::engine::{AttemptResult, Beginning, DueEntries, Lease};
+use crate::durable::shard::commit::Progress;
 use crate::durable::shard::load::{LoadedShard, ShardLoad};
 use crate::durable::shard::queue::{Pending, Route};
 use crate::durable::shard::state::Ownership;
@@ -78,6 +79,9 @@ pub(super) enum Io {
     Open(usize, Box<LoadedShard>),
     Timers(usize, Ownership, UnreadSpan, DueEntries),
     Delivery(DeliveryBatch, Option<Owner>),
+    Recovery(Ownership, Page),
+    /// A task that has a slot, and has not begun.
+    Slot(Ownership, Arc<StoredTask>, AbortHandle),
     Discovery(Ownership, Page),
     Lane(LaneRead, Page),
     /// The delay after a failed read of a lane.
@@ -87,7 +91,7 @@ pub(super) enum Io {
         task: Arc<StoredTask>,
         stop: AbortHandle,
     },
-    AttemptEnd(Arc<StoredTask>),
+    AttemptEnd(Ownership, Arc<StoredTask>),
     Round(usize, Box<Part>),
 }
 
@@ -223,6 +227,13 @@ impl Run {
 
         for job in polled.jobs {
             let io = match job {
+                Job::Recover(ownership) => {
+                    let keys = TaskKey::attempts();
+                    Io::Recovery(
+                        ownership,
+                        self.model.read(ownership.shard, keys, usize::MAX),
+                    )
+                }
                 Job::Discover(ownership) => {
                     let page = self.model.read(ownership.shard, TaskKey::all(), usize::MAX);
                     Io::Discovery(ownership, page)
@@ -232,21 +243,39 @@ impl Run {
                     let page = self.model.read(read.ownership.shard, keys, 2 * read.slots);
                     Io::Lane(read, page)
                 }
-                Job::Attempt(ownership, task, stop) => {
-                    let stop = stop.handle();
-                    if !stop.is_aborted() {
-                        self.check_attempt(ownership, &task);
-                    }
-                    Io::Attempt {
-                        ownership,
-                        task,
-                        stop,
-                    }
-                }
+                Job::Attempt(ownership, task, stop) => Io::Slot(ownership, task, stop.handle()),
             };
             self.in_flight.push(io);
         }
         Polled::then_sleep(has_work, polled.wake_at)
+    }
+
+    fn begin_attempt(&mut self, ownership: Ownership, task: Arc<StoredTask>, stop: AbortHandle) {
+        let summary = &task.summary;
+        let was_begun = self.exists(ownership, &summary.attempt_key());
+        let Some(beginning) =
+            self.update(|engine, now| engine.begin_attempt(now, ownership, summary))
+        else {
+            return self.coverage.add("denied attempt", 1);
+        };
+
+        assert!(
+            self.released.contains(&ownership.shard),
+            "a held shard begins no attempt"
+        );
+        assert_eq!(
+            beginning == Beginning::Inherited,
+            was_begun,
+            "no attempt is overlooked"
+        );
+        self.coverage.add("inherited attempt", u64::from(was_begun));
+        self.check_attempt(ownership, &task);
+
+        self.in_flight.push(Io::Attempt {
+            ownership,
+            task,
+            stop,
+        });
     }
 
     fn check_attempt(&self, ownership: Ownership, task: &StoredTask) {
@@ -327,6 +356,15 @@ impl Run {
                 _ = self.update(|engine, now| engine.on_timers_read(now, ownership, due));
             }
             Io::Delivery(batch, timer_owner) => self.end_delivery(batch, timer_owner),
+            Io::Recovery(ownership, page) => {
+                let keys = page
+                    .records
+                    .iter()
+                    .filter_map(|(key, _)| Position::split_off(key));
+                let begun = keys.map(|(_, position)| position).collect();
+                self.update(|engine, _| engine.on_attempts_recovered(ownership, begun));
+            }
+            Io::Slot(ownership, task, stop) => self.begin_attempt(ownership, task, stop),
             Io::Discovery(ownership, page) => {
                 for (key, _) in &page.records {
                     let task = TaskKey::decode(key).expect("the key is valid");
@@ -344,8 +382,8 @@ impl Run {
                 task,
                 stop,
             } => self.end_attempt(ownership, task, &stop),
-            Io::AttemptEnd(task) => {
-                self.update(|engine, _| engine.on_attempt_stored(&task.summary))
+            Io::AttemptEnd(ownership, task) => {
+                self.update(|engine, _| engine.on_attempt_stored(ownership, &task.summary));
             }
             Io::Round(partition, part) => self.end_round(partition, *part),
         }
@@ -456,7 +494,8 @@ impl Run {
             let mut commit = self.model.begin_commit();
             if self.happens("failed attempt", 0.3) {
                 let setback = Setback::Failed(StepError::Unknown("down".to_owned()));
-                let sequel = setback.sequel(&TaskKind::new("any"), &task, self.time, 0);
+                let kind = TaskKind::new("any");
+                let sequel = setback.sequel(&kind, &task, Progress::NotStarted, self.time, 0);
                 let Sequel::Retry(next) = sequel else {
                     unreachable!("the attempts are unlimited");
                 };
@@ -469,7 +508,7 @@ impl Run {
             }
             self.commit(ownership, commit);
         }
-        self.in_flight.push(Io::AttemptEnd(task));
+        self.in_flight.push(Io::AttemptEnd(ownership, task));
     }
 
     fn end_round(&mut self, partition: usize, mut part: Part) {

@@ -113,7 +113,7 @@ impl Database {
             schema: postgres.schema.clone(),
             placement: postgres.placement.clone(),
             write_sql: format!("SELECT {}", call("greenroom_write_v1", 21)),
-            read_sql: format!("SELECT * FROM {}", call("greenroom_read_v1", 13)),
+            read_sql: format!("SELECT * FROM {}", call("greenroom_read_v2", 13)),
             id,
             writer: Mutex::default(),
             turn: RwLock::default(),

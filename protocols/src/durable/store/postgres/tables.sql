@@ -193,7 +193,7 @@ END $$;
 -- Answers the scans of one call from one snapshot. The arrays of the result have one element for
 -- each scan, except for the keys and values. A record is added if those before it have fewer than
 -- `max_size` bytes, so the first one always is.
-CREATE OR REPLACE FUNCTION greenroom_read_v1(
+CREATE OR REPLACE FUNCTION greenroom_read_v2(
     schema_name text, own_writer bigint, predecessors bigint[], acknowledged bigint,
     is_placed boolean, max_size bigint, type_name bytea, tail_shards integer[],
     scan_shards integer[], lows bytea[], highs bytea[], limits bigint[], skips bytea[],

@@ -78,9 +78,9 @@ CREATE OR REPLACE VIEW greenroom_tasks AS
         to_timestamp(greenroom_number(fields[5]) / 1000.0) AS started_at,
         to_timestamp(greenroom_number(fields[10]) / 1000.0) AS due,
         greenroom_number(fields[6]) AS attempts, greenroom_text(fields[8]) AS error,
-        fields[13] AS payload
+        fields[16] AS payload
     FROM greenroom_shards it, LATERAL (
-        SELECT greenroom_fields(value, 'bbbbnnobnnnnb') AS fields FROM greenroom_records
+        SELECT greenroom_fields(value, 'bbbbnnobnnnnnnnb') AS fields FROM greenroom_records
         WHERE entity_type = it.entity_type AND shard = it.shard
             AND key >= '\x08' AND key < '\x09' OFFSET 0
     ) tasks;

@@ -3,6 +3,8 @@
 use greenroom::codec::CodecError;
 use serde::{Deserialize, Serialize};
 
+use super::position::MessageId;
+
 /// How much of an entity's history is gone. It outlives the entity, so that numbers never repeat.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Marks {
@@ -10,6 +12,16 @@ pub(crate) struct Marks {
     pub(crate) deleted: u64,
     /// The last event for which there has been a [`Trim`](super::Trim).
     pub(crate) trimmed: u64,
+    /// The tasks and messages with lower IDs were started before the last deletion. It is `None`
+    /// until the entity is deleted, or sends a message that returns to it while it has no state.
+    pub(crate) first_id: Option<MessageId>,
+}
+
+impl Marks {
+    /// Returns whether the entity has been deleted since it has started the work `id`.
+    pub(crate) fn has_outlived(self, id: MessageId) -> bool {
+        self.first_id.is_some_and(|first| id < first)
+    }
 }
 
 #[derive(Serialize, Deserialize)]

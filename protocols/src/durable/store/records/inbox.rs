@@ -51,11 +51,12 @@ pub(crate) enum StepOutcome {
     Cancelled,
 }
 
-/// The result of a step on an entity, as its saga stores it.
+/// The reply of an entity, as a saga or an outcome stores it.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct StepReply {
     /// The type and the command are needed to migrate the reply in a later release.
     pub(crate) entity_type: String,
+    /// Empty if it did not fit into the commit.
     pub(crate) command: Bytes,
     pub(crate) reply: Bytes,
 }

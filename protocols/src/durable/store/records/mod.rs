@@ -22,7 +22,7 @@
 //! | `FEED`, offset after the last entry | the [`FeedEntry`]s of one tail |
 //! | `KEYS`, entity | nothing; the entity has a state |
 //! | `SAGAS`, ... | the records of [sagas](crate::saga) |
-//! | `TASKS` or `FAILING`, ... | the records of [tasks](super::task_records) |
+//! | `TASKS`, `FAILING` or `ATTEMPTS`, ... | the records of [tasks](super::task_records) |
 //! | `STARTS`, hash of a saga's name and ID, [`Position`] | nothing; the queue has its start |
 //!
 //! Numbers in keys are big-endian, and a text ends with the byte 0xff, which UTF-8 does not use.
@@ -34,6 +34,7 @@ mod entity;
 mod entity_keys;
 mod feed;
 mod inbox;
+mod key_seed;
 mod position;
 mod queue;
 mod shard;
@@ -44,6 +45,7 @@ pub(crate) use entity::{Marks, StoredEvent, StoredRequest, StoredSnapshot};
 pub(crate) use entity_keys::{EntityKeys, StateKey, decode_listing, listed_after};
 pub(crate) use feed::{FeedEntry, decode_feed_row, feed_from, feed_row};
 pub(crate) use inbox::{Inbox, StepOutcome, StepReply};
+pub(crate) use key_seed::KeySeed;
 pub(crate) use position::{MessageId, Position};
 pub(crate) use queue::{
     Address, Body, Destination, Queued, StoredParked, StoredRetry, Timer, Trim, saga_starts,
@@ -53,8 +55,8 @@ pub(crate) use shard::{CallId, ShardKey, StoredCursor, StoredHead, TailEntry};
 pub(crate) use super::encode;
 
 /// The version of this format, and of the commands and snapshots of `EntityStoreState`. Rename the
-/// SQL function `greenroom_read_v1` with it, so that a node refuses a newer database at its start.
-pub(crate) const FORMAT: u32 = 1;
+/// SQL function `greenroom_read_v2` with it, so that a node refuses another format at its start.
+pub(crate) const FORMAT: u32 = 2;
 
 // The first byte of a key.
 const HEAD: u8 = 0;
@@ -68,6 +70,7 @@ pub(crate) const SAGAS: u8 = 7;
 pub(super) const TASKS: u8 = 8;
 pub(super) const FAILING: u8 = 9;
 pub(super) const STARTS: u8 = 10;
+pub(super) const ATTEMPTS: u8 = 11;
 
 /// The keys below this one are those that are read when a shard is opened.
 pub(crate) const FIRST_LASTING_KEY: &[u8] = &[ENTITIES];

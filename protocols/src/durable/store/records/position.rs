@@ -1,15 +1,25 @@
 //! [`Position`]: the order of the messages, timers and tasks of a shard.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
 /// The ID of a message or a timer. The IDs of one sender increase.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 pub(crate) struct MessageId {
     /// A number that rises with each owner of the shard.
     pub(crate) generation: u64,
     /// Rises with each ID that this owner creates. See
     /// [`SHARD_BITS`](crate::durable::store::SHARD_BITS).
     pub(crate) counter: u64,
+}
+
+impl fmt::Display for MessageId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.generation, self.counter)
+    }
 }
 
 /// The place of a message or a timer in the queue of its shard.

@@ -9,6 +9,7 @@ use greenroom::trace::TraceParent;
 use serde::{Deserialize, Serialize};
 
 use super::codec::digest;
+use super::key_seed::KeySeed;
 use super::position::Position;
 use super::{END, STARTS, encode};
 use crate::durable::schedule::Repeat;
@@ -117,6 +118,9 @@ pub(crate) struct Body {
     /// Set if this is itself an outcome.
     #[serde(rename = "o")]
     pub(crate) outcome: Option<Box<StoredOutcome>>,
+    /// `None` if its cause cannot happen again, so that its ID identifies it.
+    #[serde(rename = "k")]
+    pub(crate) seed: Option<KeySeed>,
 }
 
 impl Body {
@@ -127,6 +131,7 @@ impl Body {
             cause: None,
             callback: None,
             outcome: None,
+            seed: None,
         }
     }
 

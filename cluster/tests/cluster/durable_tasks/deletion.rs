@@ -1,0 +1,88 @@
+//! What an entity has started continues after its deletion, but does not bring it back.
+
+use greenroom::testkit::ClusterFault::Crash;
+
+use super::Action::{After, Ask, Cancel, Delete, Run, Send, StartSaga, Touch};
+use super::*;
+use crate::ledger::assert_error;
+
+fn work() -> Vec<(String, Action)> {
+    let to_itself = vec![("message".into(), Touch)];
+    vec![
+        ("task".into(), Run("slow".into())),
+        ("ask".into(), Ask("ok".into())),
+        ("saga".into(), StartSaga("saga".into(), 1)),
+        ("send".into(), Send(0, to_itself)),
+    ]
+}
+
+#[test]
+fn work_runs_in_any_order_with_the_deletion_and_leaves_the_entity_deleted() {
+    let delete = || vec![("delete".to_owned(), Delete)];
+    let touch = || vec![("touch".to_owned(), Touch)];
+    let commands = [
+        vec![[work(), delete()].concat()],
+        vec![[delete(), work()].concat()],
+        vec![touch(), [work(), delete()].concat()],
+        vec![work(), delete()],
+        // The entity has no state, and only the saga can still return.
+        vec![work()[2..3].to_vec(), delete()],
+    ];
+
+    for commands in commands {
+        run(1, 1, async |rig| {
+            for actions in &commands {
+                rig.act(0, actions.clone()).await;
+            }
+            sleep(3 * SECOND).await;
+            rig.expect(&[]).await;
+
+            let has_task = commands.concat().iter().any(|(name, _)| name == "task");
+            assert_eq!(rig.attempts("task"), usize::from(has_task));
+            assert_eq!(rig.attempts("step"), 1);
+        });
+    }
+}
+
+#[test]
+fn new_entity_does_not_see_the_tasks_of_the_deleted_one_also_after_a_crash() {
+    run(1, 1, async |rig| {
+        rig.act(0, [("a", Run("fail old".into())), ("", Delete)])
+            .await;
+        rig.act(0, [("a", Run("fail fail new".into()))]).await;
+        rig.sim.inject_for(Crash(0), SECOND).await;
+
+        rig.expect(&["a: fail fail new"]).await;
+        let tasks = rig
+            .sim
+            .node(0)
+            .await
+            .runtime
+            .tasks_of("workers", "0", 9)
+            .await;
+        assert_eq!(tasks.unwrap().len(), 2, "both have ended");
+    });
+}
+
+#[test]
+fn outcome_that_is_queued_does_not_bring_back_an_entity_that_had_no_state() {
+    run(1, 1, async |rig| {
+        let cluster = rig.sim.cluster(0).await;
+        cluster.pause_tasks().await.unwrap();
+        for action in [Run("ok".into()), Cancel, Delete] {
+            rig.act(0, [("a", action)]).await;
+        }
+
+        cluster.resume_tasks().await.unwrap();
+        rig.expect(&[]).await;
+    });
+}
+
+#[test]
+fn timer_after_the_deletion_is_refused() {
+    run(1, 1, async |rig| {
+        let actions = vec![("".into(), Delete), ("timer".into(), After(1, work()))];
+        let worker = rig.sim.node(0).await.workers.get(&0);
+        assert_error(worker.act(actions).await, "a timer after `delete`");
+    });
+}

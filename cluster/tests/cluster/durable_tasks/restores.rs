@@ -1,0 +1,134 @@
+//! Idempotency keys follow from their causes, and a restore pauses all work.
+
+use super::Action::{After, Ask, Every, Run, RunOnce, RunUnnamed, Send, StartSaga, Touch};
+use super::*;
+
+impl Rig<'_> {
+    /// Removes and returns the idempotency keys of all attempts of tasks so far.
+    fn take_keys(&self) -> BTreeSet<String> {
+        let attempts = std::mem::take(&mut self.world.lock().attempts);
+        let keys = attempts.into_values().flatten().map(|(_, key)| key);
+        keys.filter(|key| !key.is_empty()).collect()
+    }
+
+    async fn resume(&self) {
+        self.sim.cluster(0).await.resume_tasks().await.unwrap();
+    }
+}
+
+/// Returns actions that start three tasks, of which two are alike.
+fn tasks() -> Vec<(String, Action)> {
+    let unnamed = || ("unnamed".to_owned(), RunUnnamed("ok".into()));
+    vec![("named".into(), Run("ok".into())), unnamed(), unnamed()]
+}
+
+#[test]
+fn repeated_causes_get_the_same_keys_and_all_other_tasks_get_their_own() {
+    run(1, 1, async |rig| {
+        let send = |key| ("send".to_owned(), Send(key, tasks()));
+        let chain = vec![send(11), ("timer".into(), After(5, vec![send(12)]))];
+        rig.act(0, [("once", After(20, tasks()))]).await;
+        rig.act(1, [("once", After(20, tasks()))]).await;
+        rig.act(2, [("once", After(20, chain))]).await;
+        rig.sim.settle().await;
+        let backup = rig.sim.backup().await;
+
+        let play = async || {
+            let request = [vec![("request".into(), Touch)], tasks()].concat();
+            rig.act(3, request).await;
+            sleep(30 * SECOND).await;
+            rig.take_keys()
+        };
+        let keys = play().await;
+        assert_eq!(keys.len(), 5 * 3);
+
+        rig.sim.restore(&backup).await;
+        rig.resume().await;
+        assert_eq!(play().await, keys);
+
+        // The request ID has expired, and the timer is set again.
+        rig.sim.fast_forward(100_000 * SECOND).await;
+        sleep(40 * SECOND).await;
+        rig.act(0, [("once", After(20, tasks()))]).await;
+        let later = play().await;
+        assert!(
+            later.len() == 2 * 3 && later.is_disjoint(&keys),
+            "{later:?}"
+        );
+
+        rig.act(4, [("periodic", Every(10, tasks()))]).await;
+        sleep(35 * SECOND).await;
+        assert_eq!(rig.take_keys().len(), 3 * 3, "each tick has its own");
+    });
+}
+
+#[test]
+fn restore_pauses_timers_tasks_and_sagas_until_they_are_resumed() {
+    run(3, 1, async |rig| {
+        rig.sim.cluster(1).await.pause_tasks().await.unwrap();
+        sleep(SECOND).await;
+
+        let actions = [
+            ("ask", Ask("ok".into())),
+            ("once", RunOnce(0)),
+            ("saga", StartSaga("saga".into(), 1)),
+            ("task", Run("refuse ok".into())),
+            ("timer", After(1, vec![("timer".into(), Touch)])),
+        ];
+        let is_paused = async || {
+            sleep(10 * SECOND).await;
+            let attempts = ["step", "task"].map(|name| rig.attempts(name));
+            attempts == [0, 0] && rig.outcomes(0).await.len() == 1
+        };
+        rig.act(0, actions).await;
+        assert!(is_paused().await);
+        rig.deploy().await;
+        assert!(is_paused().await, "a pause outlasts restarts");
+
+        let backup = rig.sim.backup().await;
+        rig.resume().await;
+        sleep(3 * SECOND).await;
+        let mut expected = [
+            "ask: ok",
+            "once: ok",
+            "saga: refused",
+            "task: refused",
+            "timer: ",
+        ];
+        rig.expect(&expected).await;
+
+        rig.take_keys();
+        rig.sim.restore(&backup).await;
+        assert!(is_paused().await);
+
+        // The lost cluster may have attempted the task, so its first refusal is not final.
+        rig.resume().await;
+        sleep(3 * SECOND).await;
+        expected[1] = "once: failed too often";
+        expected[3] = "task: refuse ok";
+        rig.expect(&expected).await;
+        assert_eq!(rig.attempts("once"), 0, "it runs at most once");
+    });
+}
+
+#[test]
+fn periodic_timer_that_is_set_again_keeps_its_keys_and_later_work_is_not_in_doubt() {
+    run(1, 1, async |rig| {
+        let periodic = vec![("periodic".to_owned(), Every(10, tasks()))];
+        rig.act(1, [("trial", After(5, periodic))]).await;
+        let backup = rig.sim.backup().await;
+        sleep(30 * SECOND).await;
+        let keys = rig.take_keys();
+        assert_eq!(keys.len(), 2 * 3);
+
+        rig.sim.restore(&backup).await;
+        rig.resume().await;
+        sleep(25 * SECOND).await;
+        assert_eq!(rig.take_keys(), keys);
+
+        let request = [("a request", Touch), ("once", RunOnce(0))];
+        rig.act(0, request).await;
+        sleep(SECOND).await;
+        assert_eq!(rig.attempts("once"), 1);
+    });
+}

@@ -1,0 +1,44 @@
+//! [`KeySeed`]: what the idempotency key of a task follows from.
+
+use serde::{Deserialize, Serialize};
+
+use super::codec::digest;
+use super::encode;
+use super::position::MessageId;
+
+/// Identifies a command, or something that it has started, by its cause. If a restore makes the
+/// cause happen again, the seed is the same.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeySeed {
+    pub(crate) hash: [u64; 2],
+    /// The earliest wall time at which any cluster can have done the work, in milliseconds.
+    pub(crate) earliest: u64,
+}
+
+impl KeySeed {
+    /// Returns the seed of a cause that `identity` tells from all others.
+    pub(crate) fn new(identity: &impl Serialize, earliest: u64) -> Self {
+        let hash = digest(&encode(identity));
+        Self { hash, earliest }
+    }
+
+    /// Returns the seed of the task, message or timer `id` of an entity.
+    pub(crate) fn of_id(entity_type: &str, key: &str, id: MessageId, earliest: u64) -> Self {
+        Self::new(&("id", entity_type, key, id), earliest)
+    }
+
+    /// Returns the seed of the tick that follows this one after `ticks` periods, which take `delay`
+    /// milliseconds.
+    pub(crate) const fn after_ticks(self, ticks: u64, delay: u64) -> Self {
+        let [high, low] = self.hash;
+        Self {
+            hash: [high, low.wrapping_add(ticks)],
+            earliest: self.earliest.saturating_add(delay),
+        }
+    }
+
+    /// Returns the seed of a consequence that `identity` tells from the others of this cause.
+    pub(crate) fn child(self, identity: &impl Serialize) -> Self {
+        Self::new(&(self.hash, identity), self.earliest)
+    }
+}
