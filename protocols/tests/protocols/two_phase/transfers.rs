@@ -14,6 +14,8 @@ use tokio::time::timeout;
 pub(crate) const ACCOUNTS: u64 = 50;
 pub(crate) const INITIAL_CENTS: i64 = 100;
 
+const MIN_CRASHES: u64 = 3;
+
 /// The coordinator and the two participants of one process.
 pub(crate) type BankProcess<P> = (Coordinator, [Participant<P>; 2]);
 
@@ -32,7 +34,8 @@ pub(crate) fn run_transfers_with_crashes<P: ResourceManager<Operation: Clone>>(
     for run in 0..100 {
         let runtime = Runtime::new().expect("the runtime starts");
         let system = System::new("bank");
-        let is_last = committed.load(Ordering::Relaxed) >= 1_000;
+        // With a fast disk, the first run alone commits enough.
+        let is_last = run >= MIN_CRASHES && committed.load(Ordering::Relaxed) >= 1_000;
         let _guard = runtime.enter();
 
         runtime.block_on(async {
@@ -80,7 +83,6 @@ pub(crate) fn run_transfers_with_crashes<P: ResourceManager<Operation: Clone>>(
         });
 
         if is_last {
-            assert!(run > 1, "the transfers finished within a single run");
             return;
         }
     }
