@@ -31,6 +31,5 @@ pub use greenroom_actor::testkit::{Link, MemoryNetwork, TestCluster, run_cluster
 #[cfg(feature = "cluster")]
 #[doc(inline)]
 pub use greenroom_cluster::testkit::{
-    ClusterFault, ExternalService, Schema, ServiceError, SimulatedBackup, SimulatedCluster,
-    Simulation,
+    ClusterFault, ExternalService, Schema, ServiceError, SimulatedCluster, Simulation,
 };

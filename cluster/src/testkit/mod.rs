@@ -17,7 +17,6 @@ mod simulation;
 mod trace;
 
 pub use fault::ClusterFault;
-pub use restore::SimulatedBackup;
 pub use schema::{Schema, SchemaExt};
 pub use service::{ExternalService, ServiceError};
 pub use simulated_cluster::{SimulatedCluster, SimulatedClusterExt};

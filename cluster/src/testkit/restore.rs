@@ -1,6 +1,5 @@
 //! How a simulation takes a backup, and restores it as the runbook does.
 
-use std::fmt;
 use std::time::Duration;
 
 use greenroom::{Failure, System};
@@ -17,12 +16,8 @@ use crate::backup::Store;
 /// The time that the killed processes get to release their disks.
 const EXIT_DELAY: Duration = Duration::from_millis(100);
 
-/// A backup of the replicated logs of a simulated cluster, from [`SimulatedCluster::backup`].
-#[derive(Clone)]
-pub struct SimulatedBackup(Vec<u8>);
-
 impl<T: 'static> SimulatedCluster<T> {
-    /// Takes a backup on node 0, while the cluster keeps working.
+    /// Takes a backup of the replicated logs on node 0, while the cluster keeps working.
     ///
     /// # Panics
     ///
@@ -31,13 +26,13 @@ impl<T: 'static> SimulatedCluster<T> {
     /// # Cancel safety
     ///
     /// Cancel safe: it has no side effects.
-    pub async fn backup(&self) -> SimulatedBackup {
+    pub async fn backup(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         let cluster = self.cluster(0).await;
         if let Err(error) = cluster.backup(Store::Replicated, &mut bytes).await {
             panic!("cannot take a backup: {error}");
         }
-        SimulatedBackup(bytes)
+        bytes
     }
 
     /// Heals all faults, kills all nodes, and starts them again from `backup` with the next cluster
@@ -48,18 +43,19 @@ impl<T: 'static> SimulatedCluster<T> {
     ///
     /// # Panics
     ///
-    /// Panics at the 256th restore of a run, or if the backup is from a cluster with a higher ID.
+    /// Panics at the 256th restore of a run, or if `backup` is not a [backup](Self::backup) of a
+    /// cluster with at most the current ID.
     ///
     /// # Cancel safety
     ///
     /// Dropping the future leaves the nodes down, possibly without their data.
-    pub async fn restore(&self, backup: &SimulatedBackup) {
+    pub async fn restore(&self, backup: &[u8]) {
         self.run.nodes.restore(backup).await;
     }
 }
 
 impl Nodes {
-    async fn restore(&self, backup: &SimulatedBackup) {
+    async fn restore(&self, backup: &[u8]) {
         self.heal_all();
         for node in 0..self.hosts().len() {
             self.inject(ClusterFault::Crash(node));
@@ -85,20 +81,14 @@ impl Nodes {
 }
 
 /// Writes `backup` to the empty disk of `host`, from which the other nodes copy it.
-async fn install(backup: &SimulatedBackup, host: &Host, cluster_id: u8) -> Result<(), Failure> {
+async fn install(backup: &[u8], host: &Host, cluster_id: u8) -> Result<(), Failure> {
     let [replicated, _] = &host.disks;
     let mut disk = MemoryStorage::with_disk(replicated);
     let node = host.name.parse()?;
-    Restore::new(cluster_id, host.name.parse()?).run(&backup.0[..], &mut disk)?;
+    Restore::new(cluster_id, host.name.parse()?).run(backup, &mut disk)?;
 
     let system = System::builder("recovery").seed([0; 32]).build();
     let store = JournalStore::open(&system, "journals", disk).await?;
     storage::reassign(&store, Some(&node), Some(cluster_id)).await?;
     Ok(system.shutdown().await?)
-}
-
-impl fmt::Debug for SimulatedBackup {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "SimulatedBackup({} bytes)", self.0.len())
-    }
 }
