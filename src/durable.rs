@@ -45,8 +45,8 @@ pub use greenroom_protocols::durable::{
 #[doc(inline)]
 pub use greenroom_protocols::durable::{
     Call, Change, CommandError, CommandTarget, DurableConfig, DurableEntities, DurableEntity,
-    EntityContext, EntityRef, FeedItem, InvalidSchedule, NewTask, NoEvents, Outbox, Outgoing,
-    Projection, ProjectionAction, ProjectionRef, ProjectionStatus, Question, RecordedEvent,
-    SagaName, Schedule, Started, StepError, Subscription, Task, TaskError, TaskOutcome, TaskState,
-    Then, Tick, Update, entity,
+    EntityContext, EntityRef, FeedItem, NewTask, NoEvents, Outbox, Outgoing, Projection,
+    ProjectionAction, ProjectionRef, ProjectionStatus, Question, RecordedEvent, SagaName, Schedule,
+    Started, StepError, Subscription, Task, TaskError, TaskOutcome, TaskState, Then, Tick, Update,
+    entity,
 };

@@ -125,6 +125,7 @@ async fn restored_executor_does_not_reopen_a_finished_saga() {
         run: saga,
         completed_earlier: false,
         open_below_watermark: open.iter().map(|run| (*run, run + 1)).collect(),
+        cause: None,
     };
 
     let mut table = IdempotencyTable::default();

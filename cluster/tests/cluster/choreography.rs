@@ -204,10 +204,17 @@ async fn records_after(count: usize) -> u64 {
     let trip = SagaDefinition::<()>::builder("trip")
         .retriable("there", [], async |_| Ok(()))
         .retriable("back", ["there"], async |_| Ok(()));
-    let trips = cluster.choreography("trips", trip.build().unwrap(), &["there", "back"]);
-    let trips = trips.await.unwrap();
+    let trips = cluster.choreography(
+        "trips",
+        trip.build().expect("the steps are valid"),
+        &["there", "back"],
+    );
+    let trips = trips.await.expect("it starts");
     for outcome in join_all((0..count).map(|id| trips.run(id.to_string(), ()))).await {
-        assert_eq!(outcome.unwrap(), SagaOutcome::Completed);
+        assert_eq!(
+            outcome.expect("there are no faults"),
+            SagaOutcome::Completed
+        );
     }
 
     sleep(Duration::from_secs(120)).await;
@@ -221,9 +228,13 @@ async fn records_after(count: usize) -> u64 {
     };
     let mut file = Vec::new();
     let source = MemoryStorage::with_disk(&disk);
-    export.run(&mut [source], &mut file, &|_| {}).unwrap();
+    export
+        .run(&mut [source], &mut file, &|_| {})
+        .expect("export");
 
-    let types = verify(&mut &file[..], &|_| {}).unwrap().types;
+    let types = verify(&mut &file[..], &|_| {})
+        .expect("verify the export")
+        .types;
     types.values().map(|exported| exported.records).sum()
 }
 

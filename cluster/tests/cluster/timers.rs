@@ -183,7 +183,10 @@ fn invalid_schedule_fails_its_command_and_an_endless_period_fires_once() {
         let alarms = sim.node(0).await;
         let alarm = alarms.get(&1);
         for (call, reason) in [
-            (alarm.every(Duration::ZERO, Action::Nothing), "below 1 ms"),
+            (
+                alarm.every(Duration::ZERO, Action::Nothing),
+                "at least 1 ms",
+            ),
             (alarm.once(Duration::MAX, Action::Nothing), "year 10000"),
         ] {
             assert_contains(&call.await.unwrap_err().to_string(), &[reason]);

@@ -99,7 +99,8 @@ pub enum TaskError {
     /// It has no effect: the task or the recipient has refused, or the saga was compensated.
     #[error("refused: {0}")]
     Refused(String),
-    /// The task has given up, and this is its last error. Any attempt may have had an effect.
+    /// The task has given up, and this is its last error. Any attempt may have had an effect. Or
+    /// the saga has given up after a restore, and does not know which steps it had to undo.
     #[error("failed too often: {0}")]
     Exhausted(String),
     /// The entity or an operator has cancelled the task. For a message or a saga, an operator has

@@ -61,7 +61,7 @@ pub use projection::{
 pub use router::interception::InterceptedAttempt;
 pub use runtime::EntityRuntime;
 pub use sagas::SagaName;
-pub use schedule::{InvalidSchedule, Schedule, Tick};
+pub use schedule::{Schedule, Tick};
 
 // What exports and imports build on.
 pub(crate) use reshard::Resharder;
@@ -81,12 +81,13 @@ pub(crate) use schedule::{MAX_MILLIS, millis, system_time};
 pub(crate) use shard::commit::Commit;
 pub(crate) use shard::state::AwaitedWrite;
 pub(crate) use store::records::{
-    Address, Body, Destination, END, EntityKeys, MessageId, Position, Queued, SAGAS, ShardKey,
-    StepOutcome, StepReply, decode, encode, last_number, successor,
+    Address, Body, Destination, END, EntityKeys, Position, Queued, SAGAS, ShardKey, StepOutcome,
+    StepReply, decode, encode, last_number, successor,
 };
 pub(crate) use store::task_records::{Callback, Source};
 pub(crate) use wire::{
-    Message, Messages, Receipt, Refusal, Response, StepAction, StepId, TARGET, not_owned,
+    Message, Messages, Receipt, Refusal, Response, StartMessage, StepAction, StepId, TARGET,
+    not_owned,
 };
 pub(crate) use workers::waiting::{RETRY_DELAYS, Woken, next_event};
 

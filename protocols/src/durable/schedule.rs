@@ -2,8 +2,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use greenroom_protocols_core::{ConfigError, ConfigErrorExt};
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 
 /// One instant, by both clocks of a node.
 #[derive(Debug, Clone, Copy, Default)]
@@ -57,11 +57,6 @@ pub(crate) enum Repeat {
     Cron(String, String),
 }
 
-/// The error for a [`Schedule`] that cannot be used.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("invalid schedule: {0}")]
-pub struct InvalidSchedule(String);
-
 /// The firing of a timer, as returned by [`EntityContext::tick`](super::EntityContext::tick).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -85,6 +80,9 @@ impl Schedule {
     }
 
     /// Fires once, at `time`. If that is in the past, the timer fires immediately.
+    ///
+    /// The idempotency keys of its tasks depend on `time`. For a delay, use [`after`](Self::after),
+    /// which keeps them if a restore makes the entity set the timer again.
     pub const fn at(time: SystemTime) -> Self {
         Self {
             start: Start::At(time),
@@ -136,7 +134,7 @@ impl Schedule {
     ///
     /// Fails if the expression is invalid or the zone is unknown.
     #[cfg(feature = "cron")]
-    pub fn cron(expression: &str, zone: &str) -> Result<Self, InvalidSchedule> {
+    pub fn cron(expression: &str, zone: &str) -> Result<Self, ConfigError> {
         drop(cron::parse(expression, zone)?);
 
         Ok(Self {
@@ -145,15 +143,23 @@ impl Schedule {
         })
     }
 
+    /// Returns the time that was given to [`at`](Self::at), in milliseconds since the Unix epoch.
+    pub(super) fn fixed_time(&self) -> Option<u64> {
+        match self.start {
+            Start::After(_) => None,
+            Start::At(time) => Some(unix_millis(time)),
+        }
+    }
+
     /// Returns when a timer fires first if it is set at `now`.
     ///
     /// # Errors
     ///
     /// Fails if the period is below 1 ms, or the timer would not fire before the year 10000.
-    pub fn first_tick(&self, now: SystemTime) -> Result<SystemTime, InvalidSchedule> {
+    pub fn first_tick(&self, now: SystemTime) -> Result<SystemTime, ConfigError> {
         let due = match (&self.repeat, self.start) {
             (Some(Repeat::Every(0)), _) => {
-                return Err(InvalidSchedule("the period is below 1 ms".to_owned()));
+                return Err(invalid("period", "must be at least 1 ms"));
             }
             (Some(cron @ Repeat::Cron(..)), _) => {
                 let now = unix_millis(now);
@@ -165,7 +171,7 @@ impl Schedule {
         };
 
         let due = due.filter(|due| *due <= MAX_MILLIS).map(system_time);
-        due.ok_or_else(|| InvalidSchedule("it has no tick before the year 10000".to_owned()))
+        due.ok_or_else(|| invalid("schedule", "has no tick before the year 10000"))
     }
 }
 
@@ -175,7 +181,7 @@ impl Repeat {
         &self,
         scheduled: u64,
         now: u64,
-    ) -> Result<(Option<u64>, u64), InvalidSchedule> {
+    ) -> Result<(Option<u64>, u64), ConfigError> {
         let (next, missed) = match self {
             Self::Every(period) => {
                 let missed = now.saturating_sub(scheduled) / (*period).max(1);
@@ -205,7 +211,7 @@ mod cron {
     use jiff::Timestamp;
     use jiff::tz::TimeZoneDatabase;
 
-    use crate::durable::schedule::InvalidSchedule;
+    use crate::durable::schedule::{ConfigError, invalid};
 
     /// Longer than any useful expression, and short enough to be stored with each timer.
     const MAX_EXPRESSION_LEN: usize = 1_024;
@@ -214,32 +220,31 @@ mod cron {
     pub(super) fn parse(
         expression: &str,
         zone: &str,
-    ) -> Result<impl Fn(u64) -> Option<u64> + use<>, InvalidSchedule> {
+    ) -> Result<impl Fn(u64) -> Option<u64> + use<>, ConfigError> {
         if expression.len() > MAX_EXPRESSION_LEN {
-            let text = format!("the cron expression has over {MAX_EXPRESSION_LEN} bytes");
-            return Err(InvalidSchedule(text));
+            let reason = format!("has over {MAX_EXPRESSION_LEN} bytes");
+            return Err(invalid("expression", &reason));
         }
 
         // The meaning of a step in the year has changed between releases of croner.
         if expression.split_whitespace().count() > 6 {
-            return Err(InvalidSchedule(format!(
+            let reason = format!(
                 "the cron expression {expression:?} has over six fields; instead of a year, use \
                  `Schedule::at` or cancel the timer"
-            )));
+            );
+            return Err(invalid("expression", &reason));
         }
 
         // By default, `30 2,14 * * *` would be skipped in spring, unlike in crontab.
         let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard);
         let cron = parser.build().parse(expression).map_err(|error| {
-            InvalidSchedule(format!(
-                "cannot parse the cron expression {expression:?}: {error}"
-            ))
+            let reason = format!("cannot parse the cron expression {expression:?}: {error}");
+            invalid("expression", &reason)
         })?;
 
         let zone = TimeZoneDatabase::bundled().get(zone).map_err(|_| {
-            InvalidSchedule(format!(
-                "unknown time zone {zone:?}; use a name like Europe/Berlin"
-            ))
+            let reason = format!("unknown time zone {zone:?}; use a name like Europe/Berlin");
+            invalid("zone", &reason)
         })?;
 
         Ok(move |after: u64| {
@@ -253,12 +258,16 @@ mod cron {
 
 #[cfg(not(feature = "cron"))]
 mod cron {
-    use crate::durable::schedule::InvalidSchedule;
+    use crate::durable::schedule::{ConfigError, invalid};
 
-    pub(super) fn parse(_: &str, _: &str) -> Result<fn(u64) -> Option<u64>, InvalidSchedule> {
-        let text = "this node cannot run a cron timer; build it with the `cron` feature";
-        Err(InvalidSchedule(text.to_owned()))
+    pub(super) fn parse(_: &str, _: &str) -> Result<fn(u64) -> Option<u64>, ConfigError> {
+        let reason = "this node cannot run a cron timer; build it with the `cron` feature";
+        Err(invalid("schedule", reason))
     }
+}
+
+fn invalid(key: &str, reason: &str) -> ConfigError {
+    ConfigError::new("timer", key, reason)
 }
 
 pub(crate) fn millis(duration: Duration) -> u64 {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::attempt::TaskError;
 use super::store::Owner;
-use super::store::records::{Body, CallId, Inbox, MessageId, Position};
+use super::store::records::{Address, Body, CallId, Inbox, KeySeed, MessageId, Position};
 use super::store::task_records::StoredTask;
 
 /// The timeout of a request, which is the same as for an ask.
@@ -229,6 +229,19 @@ pub(crate) struct StepId {
     pub(crate) started_at: u64,
     /// The index of the step in the saga's graph.
     pub(crate) index: u32,
+    /// The earliest wall time at which any cluster can have reached the step, in milliseconds.
+    pub(crate) earliest: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) start: Option<Box<StartMessage>>,
+}
+
+/// The message with which an entity has started a saga.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct StartMessage {
+    pub(crate) sender: Address,
+    pub(crate) id: MessageId,
+    /// The keys of the saga's steps follow from it, because a restore changes the saga's number.
+    pub(crate) seed: KeySeed,
 }
 
 /// What a saga wants from the entity of a step.
@@ -291,6 +304,14 @@ pub(crate) struct Message {
     pub(crate) since: u64,
     #[serde(rename = "b")]
     pub(crate) body: Arc<Body>,
+}
+
+impl Message {
+    /// Returns the seed of this message or timer, which the entity `sender` has committed.
+    pub(crate) fn seed(&self, sender_type: &str, sender: &str) -> KeySeed {
+        let unique = || KeySeed::of_id(sender_type, sender, self.position.id, self.since);
+        self.body.seed.unwrap_or_else(unique)
+    }
 }
 
 /// The answer for one channel of a delivery. The channels that a recipient had no time for get no

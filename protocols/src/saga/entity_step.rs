@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use greenroom::codec;
 use greenroom::panic::catch_panic;
 use greenroom_protocols_core::saga::StepKind;
 use serde::Serialize;
@@ -175,7 +176,8 @@ fn handler<I: Send + Sync + 'static>(call: CallFn<I>, action: StepAction) -> Ste
         // The closures run inside the future, so that a panic is caught by the task that runs it.
         async move {
             let (call, error) = call(&step);
-            execute(call, action, error, step.attempt_timeout).await
+            let names = (step.id(), &*step.key.step);
+            execute(call, action, error, step.attempt_timeout, names).await
         }
         .boxed()
     })
@@ -186,6 +188,7 @@ async fn execute(
     action: StepAction,
     error: Option<StepError>,
     limit: Duration,
+    (saga, step): (&str, &str),
 ) -> Result<Bytes, StepError> {
     let (action, reason) = match (action, error) {
         // An earlier attempt may have taken effect, so only the entity can confirm a refusal.
@@ -212,6 +215,16 @@ async fn execute(
             Ok(reply.encode())
         }
         StepOutcome::Refused(reason) => Err(StepError::ConfirmedRefusal(reason)),
+        StepOutcome::Skipped => {
+            let reason = "the entity was deleted after it had started the saga";
+            tracing::warn!(saga, step, entity_type, "skipped a step, because {reason}");
+
+            match action {
+                // The saga cannot be undone anymore, so it goes on.
+                StepAction::ExecuteRetriable => Ok(codec::encode(1, &())?.into()),
+                _ => Err(StepError::confirmed_refusal(reason)),
+            }
+        }
         StepOutcome::Cancelled => {
             let default = "the step was given up before it reached its entity";
             Err(StepError::confirmed_refusal(

@@ -121,6 +121,7 @@ impl Executor {
             completed_earlier: false,
             watermark: runs.watermark,
             open_below_watermark: runs.ranges.clone(),
+            cause: None,
         }
     }
 }

@@ -66,12 +66,6 @@ impl Sharding {
         pause.is_none_or(|pause| pause.may_have_been_lost(earliest))
     }
 
-    /// See [`Pause::may_be_replayed`].
-    pub(crate) fn may_be_replayed(&self, earliest: u64, now: u64) -> bool {
-        let pause = self.granted_pause();
-        pause.is_none_or(|pause| pause.may_be_replayed(earliest, now))
-    }
-
     fn granted_pause(&self) -> Option<Pause> {
         self.routing.region.lock().pause()
     }

@@ -1,8 +1,10 @@
 //! What an entity has started continues after its deletion, but does not bring it back.
 
+use greenroom::saga::SagaOutcome::{Compensated, Completed};
+use greenroom::saga::SagaState;
 use greenroom::testkit::ClusterFault::Crash;
 
-use super::Action::{After, Ask, Cancel, Delete, Run, Send, StartSaga, Touch};
+use super::Action::{After, Ask, Cancel, Delete, Run, Send, StartSaga, Touch, Visit};
 use super::*;
 use crate::ledger::assert_error;
 
@@ -76,6 +78,49 @@ fn outcome_that_is_queued_does_not_bring_back_an_entity_that_had_no_state() {
         cluster.resume_tasks().await.unwrap();
         rig.expect(&[]).await;
     });
+}
+
+#[test]
+fn saga_finishes_without_bringing_back_the_entity_that_has_started_it() {
+    // The deletion comes before the first step, the last step, or the compensation.
+    let cases = [
+        ("ok", Duration::ZERO, Some(Compensated)),
+        ("ok", SECOND, Some(Completed)),
+        ("refuse", SECOND, None),
+    ];
+
+    for (id, delay, outcome) in cases {
+        run(1, 1, async |rig| {
+            let visit = ("visit", Visit(id.into()));
+            if delay.is_zero() {
+                rig.act(0, [visit, ("", Delete)]).await;
+            } else {
+                rig.act(0, [visit]).await;
+                sleep(delay).await;
+                assert_eq!(rig.outcomes(0).await.len(), 1, "the first step has run");
+                rig.act(0, [("", Delete)]).await;
+            }
+
+            sleep(10 * SECOND).await;
+            assert_eq!(rig.outcomes(0).await, []);
+
+            let visits = &rig.sim.node(0).await.visits;
+            match visits.status(id).await.unwrap().unwrap() {
+                SagaState::Finished(finished) => {
+                    assert_eq!(Some(finished), outcome);
+                    let result = visits.result(id).await.unwrap();
+                    assert_eq!(result.is_ok(), finished == Completed);
+                }
+                SagaState::Active(saga) => {
+                    assert_eq!(
+                        (outcome, &*saga.failed_compensations),
+                        (None, &["enter".to_owned()][..])
+                    );
+                    visits.force_finish(id, Compensated).await.unwrap();
+                }
+            }
+        });
+    }
 }
 
 #[test]

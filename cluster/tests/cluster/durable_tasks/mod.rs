@@ -7,12 +7,14 @@ mod outcomes;
 mod refusals;
 mod restores;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::hash::{BuildHasherDefault, DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
-use greenroom::durable::{DurableConfig, Schedule, StepError, Task, TaskError, TaskOutcome};
+use greenroom::durable::{
+    DurableConfig, EntityRef, Schedule, StepError, Task, TaskError, TaskOutcome,
+};
 use greenroom::prelude::*;
 use greenroom::resilience::{Backoff, Jitter};
 use greenroom::saga::{SagaDefinition, SagaName, SagaSignal, Sagas, StepConfig, StepContext};
@@ -33,6 +35,9 @@ const TASK_BACKOFF: Backoff = Backoff::constant(BACKOFF).jitter(Jitter::None);
 /// Waits for `PAID` for as many seconds as its input says, and returns its value.
 const ORDERS: SagaName<u64, String> = SagaName::new("orders");
 
+/// Calls the worker in its input before and after a step of 2 s, which refuses the ID `refuse`.
+const VISITS: SagaName<u32> = SagaName::new("visits");
+
 const PAID: SagaSignal<String> = SagaSignal::new("paid");
 
 const NEVER_RAN: TaskError = TaskError::Cancelled {
@@ -40,6 +45,9 @@ const NEVER_RAN: TaskError = TaskError::Cancelled {
 };
 
 type NamedOutcome = (String, Result<String, TaskError>);
+
+/// Its order is the same in each run of a seed.
+type Numbers = HashSet<u8, BuildHasherDefault<DefaultHasher>>;
 
 type Outcomes = Vec<NamedOutcome>;
 
@@ -58,12 +66,20 @@ enum Action {
     RunLimited(String),
     Ask(String),
     StartSaga(String, u64),
+    /// Starts one of the `VISITS` to this entity with this ID, and does not wait for its outcome.
+    Visit(String),
     /// Sends these actions to the entity with this key.
-    Send(u32, Vec<(String, Action)>),
+    Send(u32, Vec<(String, Self)>),
+    /// Sends a hash set, whose order differs each time, to an entity that passes it to a task.
+    SendSet(u32),
+    /// Like `RunUnnamed`, with the actions that follow its outcome.
+    RunThen(String, Vec<(String, Self)>),
     /// Sets a timer for these actions, which fires after this many seconds.
-    After(u32, Vec<(String, Action)>),
+    After(u32, Vec<(String, Self)>),
+    /// Like `After`, for the next whole minute.
+    NextMinute(Vec<(String, Self)>),
     /// Like `After`, for a periodic timer.
-    Every(u32, Vec<(String, Action)>),
+    Every(u32, Vec<(String, Self)>),
     /// Persists an event that is no outcome.
     Touch,
     /// Keeps the entity busy for 20 s.
@@ -82,6 +98,7 @@ struct World {
     /// The tasks without a limit that are in an attempt.
     running: BTreeSet<String>,
     refuses_outcomes: bool,
+    sent_sets: u32,
 }
 
 /// Lists a task as running until it is dropped.
@@ -142,6 +159,27 @@ impl Worker {
                     ctx.set_timer(name, Schedule::after(seconds * SECOND))
                         .act(actions);
                 }
+                Action::NextMinute(actions) => {
+                    let minute = ctx
+                        .now()
+                        .duration_since(UNIX_EPOCH)
+                        .unwrap_or_default()
+                        .as_secs()
+                        / 60;
+                    let next = UNIX_EPOCH + Duration::from_mins(minute + 1);
+                    ctx.set_timer(name, Schedule::at(next)).act(actions);
+                }
+                Action::SendSet(key) => {
+                    // The order of the items depends on the capacity.
+                    let capacity = 100 << self.0.lock().sent_sets;
+                    self.0.lock().sent_sets += 1;
+
+                    let mut set =
+                        Numbers::with_capacity_and_hasher(capacity, BuildHasherDefault::new());
+                    set.extend(0..50);
+                    ctx.send::<Self>(&key).take(set);
+                }
+                Action::RunThen(text, actions) => ctx.run().work(text).then().go_on(actions),
                 Action::Every(seconds, actions) => {
                     let period = seconds * SECOND;
                     ctx.set_timer(name, Schedule::after(period).every(period))
@@ -153,11 +191,33 @@ impl Worker {
                 Action::StartSaga(id, seconds) => {
                     ctx.start_saga(ORDERS, &id, &seconds).then().ended(name)
                 }
+                Action::Visit(id) => _ = ctx.start_saga(VISITS, &id, ctx.key()),
                 Action::Cancel => _ = ctx.cancel_task(name),
                 Action::Block => sleep(20 * SECOND).await,
                 Action::Delete => ctx.delete(),
             }
         }
+    }
+
+    #[message]
+    async fn go_on(
+        &self,
+        actions: Vec<(String, Action)>,
+        _outcome: TaskOutcome<String>,
+        ctx: &mut EntityContext<Self>,
+    ) {
+        self.act(actions, ctx).await;
+    }
+
+    #[message]
+    fn take(&self, set: Numbers, ctx: &mut EntityContext<Self>) {
+        ctx.run().count(set);
+    }
+
+    #[task]
+    async fn count(&self, _set: Numbers, task: Task) -> Result<(), StepError> {
+        self.note("set", &task.idempotency_key);
+        Ok(())
     }
 
     #[task(attempt_timeout = 2 * SECOND, max_attempts = 3, backoff = TASK_BACKOFF)]
@@ -169,8 +229,12 @@ impl Worker {
         match words.last().unwrap_or_default() {
             "refuse" => Err(StepError::refused("no")),
             "confirm" => Err(StepError::confirmed_refusal("no")),
-            "slow" => Ok(sleep(SECOND).await).map(|()| text),
+            "slow" => {
+                sleep(SECOND).await;
+                Ok(text)
+            }
             "fail" => Err(StepError::unknown(task.attempt)),
+            "flaky" if task.may_be_repeat => Err(StepError::unknown("down")),
             "hang" => std::future::pending().await,
             "panic" => {
                 let _guard = PanicOnDrop;
@@ -253,6 +317,7 @@ impl Worker {
 struct App {
     workers: DurableEntities<Worker>,
     orders: Sagas<u64, String>,
+    visits: Sagas<u32>,
     runtime: EntityRuntime,
 }
 
@@ -282,13 +347,45 @@ async fn setup(cluster: Cluster, worker: Worker) -> Result<App, Failure> {
         .max_running_tasks(8)
         .max_task_keys(5);
 
+    let observer = worker.clone();
+    let orders = cluster.sagas(ORDERS, order.build()?).await?;
+    let workers = cluster.durable_with(config, move |_| worker.clone());
+    let workers = workers.await?;
+
     Ok(App {
-        orders: cluster.sagas(ORDERS, order.build()?).await?,
-        workers: cluster
-            .durable_with(config, move |_| worker.clone())
-            .await?,
+        orders,
+        visits: cluster.sagas(VISITS, visit(&workers, observer)).await?,
+        workers,
         runtime: cluster.entity_runtime().await?,
     })
+}
+
+fn visit(workers: &DurableEntities<Worker>, observer: Worker) -> SagaDefinition<u32> {
+    let stay = async move |step: StepContext<u32>| {
+        observer.note("stay", &step.idempotency_key().to_string());
+        sleep(2 * SECOND).await;
+        match step.id() {
+            "refuse" => Err(StepError::refused("no")),
+            _ => Ok(()),
+        }
+    };
+
+    let key = |step: &StepContext<u32>| *step.input();
+    let act = |name: &'static str, action: Action| {
+        move |worker: &EntityRef<Worker>, _: &StepContext<u32>| {
+            worker.act(vec![(name.to_owned(), action.clone())])
+        }
+    };
+    let (enter, undo) = (act("enter", Action::Touch), act("undo", Action::Touch));
+    let leave = act("leave", Action::Run("ok".to_owned()));
+
+    let visit = SagaDefinition::builder("visit")
+        .compensatable_on("enter", [], workers, key, enter, undo)
+        .step_config("enter", StepConfig::default().max_compensation_attempts(2))
+        .compensatable("stay", ["enter"], stay, async |_| Ok(()))
+        .step_config("stay", StepConfig::default().max_attempts(2))
+        .retriable_on("leave", ["stay"], workers, key, leave);
+    visit.build().expect("the steps are valid")
 }
 
 struct Rig<'a> {

@@ -67,7 +67,7 @@ fn charge(calls: &Calls) -> SagaDefinition<String, u32> {
     };
 
     let saga = SagaDefinition::builder("charge").compensatable("charge", [], execute, compensate);
-    saga.build().unwrap()
+    saga.build().expect("the steps are valid")
 }
 
 #[test]

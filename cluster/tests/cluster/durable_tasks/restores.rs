@@ -1,6 +1,9 @@
 //! Idempotency keys follow from their causes, and a restore pauses all work.
 
-use super::Action::{After, Ask, Every, Run, RunOnce, RunUnnamed, Send, StartSaga, Touch};
+use super::Action::{
+    After, Ask, Every, NextMinute, Run, RunOnce, RunThen, RunUnnamed, Send, SendSet, StartSaga,
+    Touch, Visit,
+};
 use super::*;
 
 impl Rig<'_> {
@@ -12,7 +15,8 @@ impl Rig<'_> {
     }
 
     async fn resume(&self) {
-        self.sim.cluster(0).await.resume_tasks().await.unwrap();
+        let cluster = self.sim.cluster(0).await;
+        cluster.resume_tasks().await.expect("there are no faults");
     }
 }
 
@@ -26,7 +30,8 @@ fn tasks() -> Vec<(String, Action)> {
 fn repeated_causes_get_the_same_keys_and_all_other_tasks_get_their_own() {
     run(1, 1, async |rig| {
         let send = |key| ("send".to_owned(), Send(key, tasks()));
-        let chain = vec![send(11), ("timer".into(), After(5, vec![send(12)]))];
+        let set = ("set".to_owned(), SendSet(13));
+        let chain = vec![send(11), set, ("timer".into(), After(5, vec![send(12)]))];
         rig.act(0, [("once", After(20, tasks()))]).await;
         rig.act(1, [("once", After(20, tasks()))]).await;
         rig.act(2, [("once", After(20, chain))]).await;
@@ -40,7 +45,7 @@ fn repeated_causes_get_the_same_keys_and_all_other_tasks_get_their_own() {
             rig.take_keys()
         };
         let keys = play().await;
-        assert_eq!(keys.len(), 5 * 3);
+        assert_eq!(keys.len(), 5 * 3 + 1);
 
         rig.sim.restore(&backup).await;
         rig.resume().await;
@@ -105,6 +110,7 @@ fn restore_pauses_timers_tasks_and_sagas_until_they_are_resumed() {
         rig.resume().await;
         sleep(3 * SECOND).await;
         expected[1] = "once: failed too often";
+        expected[2] = "saga: failed too often";
         expected[3] = "task: refuse ok";
         rig.expect(&expected).await;
         assert_eq!(rig.attempts("once"), 0, "it runs at most once");
@@ -130,5 +136,79 @@ fn periodic_timer_that_is_set_again_keeps_its_keys_and_later_work_is_not_in_doub
         rig.act(0, request).await;
         sleep(SECOND).await;
         assert_eq!(rig.attempts("once"), 1);
+    });
+}
+
+#[test]
+fn saga_that_a_timer_starts_again_keeps_its_keys_and_may_have_run() {
+    run(1, 1, async |rig| {
+        for (key, id) in [(0, "ok"), (1, "refuse")] {
+            let visit = vec![(id.to_owned(), Visit(id.into()))];
+            rig.act(key, [("timer", After(10, visit))]).await;
+        }
+        let backup = rig.sim.backup().await;
+        sleep(30 * SECOND).await;
+        assert_eq!(rig.attempts("stay"), 2);
+        let keys = rig.take_keys();
+        assert_eq!(keys.len(), 3, "two steps, and the task of the last step");
+
+        rig.sim.restore(&backup).await;
+        rig.resume().await;
+        sleep(20 * SECOND).await;
+        assert_eq!(rig.attempts("stay"), 3, "the refusal is not final");
+        assert_eq!(rig.take_keys(), keys);
+    });
+}
+
+#[test]
+fn timer_for_a_later_time_does_not_get_the_keys_of_the_one_that_was_lost() {
+    run(1, 1, async |rig| {
+        let next = vec![("next".to_owned(), NextMinute(tasks()))];
+        rig.act(0, [("first", After(10, next))]).await;
+        let backup = rig.sim.backup().await;
+        sleep(80 * SECOND).await;
+        let lost = rig.take_keys();
+
+        rig.sim.restore(&backup).await;
+        rig.resume().await;
+        sleep(70 * SECOND).await;
+        let keys = rig.take_keys();
+        assert!(keys.len() == 3 && lost.len() == 3 && keys.is_disjoint(&lost));
+    });
+}
+
+#[test]
+fn doubt_outlasts_a_slow_repetition_and_ends_where_the_lost_cluster_cannot_have_got() {
+    run(1, 1, async |rig| {
+        let once = |name: &str| vec![(name.to_owned(), RunOnce(0))];
+        let then = |text: &str, actions| vec![(String::new(), RunThen(text.into(), actions))];
+
+        // The first takes 20 s only after the restore, and the second always takes 15 s.
+        let repeated = then("flaky", once("repeated"));
+        let new = (0..15).fold(once("new"), |actions, _| then("slow", actions));
+        rig.act(0, [("timer", After(3, [repeated, new].concat()))])
+            .await;
+        let backup = rig.sim.backup().await;
+        sleep(5 * SECOND).await;
+
+        rig.sim.restore(&backup).await;
+        rig.resume().await;
+        sleep(40 * SECOND).await;
+        rig.expect(&["new: ok", "repeated: failed too often"]).await;
+        assert_eq!(rig.attempts("repeated"), 1);
+    });
+}
+
+#[test]
+fn saga_that_times_out_after_a_restore_may_have_had_an_effect() {
+    run(1, 1, async |rig| {
+        rig.act(0, [("saga", StartSaga("saga".into(), 20))]).await;
+        sleep(SECOND).await;
+        let backup = rig.sim.backup().await;
+
+        rig.sim.restore(&backup).await;
+        rig.resume().await;
+        sleep(30 * SECOND).await;
+        rig.expect(&["saga: failed too often"]).await;
     });
 }

@@ -29,10 +29,18 @@ pub struct IdempotencyKey {
     /// Ascending ranges, each from its first number up to but excluding its second, that contain
     /// all runs below `watermark` that have not ended.
     pub open_below_watermark: Vec<(u64, u64)>,
+    /// A hash of what has caused the saga, if an entity has started it. It identifies the saga in
+    /// the `Display` form, because it stays the same if a restore makes the entity start it again.
+    #[serde(default)]
+    pub cause: Option<[u64; 2]>,
 }
 
 impl fmt::Display for IdempotencyKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}/{}", self.executor, self.saga, self.step)
+        match self.cause {
+            // The executor gets another name if the backup is older than its first saga.
+            Some([high, low]) => write!(f, "{high:016x}{low:016x}/{}", self.step),
+            None => write!(f, "{}/{}/{}", self.executor, self.saga, self.step),
+        }
     }
 }

@@ -32,17 +32,6 @@ impl Pause {
         self.reason == Some(PauseReason::Restore) || time < self.resumed_at
     }
 
-    /// Returns whether what follows at `now` from such work may have been done before as well.
-    ///
-    /// The lost cluster has had at most the time until the resumption for those consequences. Once
-    /// as much has passed again, they are taken to be new.
-    #[must_use]
-    pub fn may_be_replayed(self, time: u64, now: u64) -> bool {
-        let lost_time = self.resumed_at.saturating_sub(time);
-        let is_recent = now.saturating_sub(self.resumed_at) < lost_time;
-        self.reason == Some(PauseReason::Restore) || is_recent
-    }
-
     pub(super) fn resume(&mut self, wall_time: u64) {
         let reason = self.reason.take();
         if reason == Some(PauseReason::Restore) {
@@ -52,24 +41,5 @@ impl Pause {
 
     pub(super) fn is_default(&self) -> bool {
         *self == Self::default()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn consequences_of_lost_work_are_new_once_the_lost_time_has_passed_again() {
-        let mut pause = Pause {
-            reason: Some(PauseReason::Restore),
-            resumed_at: 0,
-        };
-        assert!(pause.may_be_replayed(70, 1_000));
-
-        pause.resume(100);
-        assert!(pause.may_be_replayed(70, 129));
-        assert!(!pause.may_be_replayed(70, 130));
-        assert!(!pause.may_be_replayed(100, 100));
     }
 }

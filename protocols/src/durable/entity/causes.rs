@@ -13,9 +13,27 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+use greenroom::codec::{self, CodecError};
 use serde::Serialize;
 
+use super::definition::DurableEntity;
 use crate::durable::store::records::{Address, KeySeed, MessageId, digest};
+
+/// The command of a task or a message.
+pub(super) struct HashedCommand {
+    pub(super) payload: Bytes,
+    /// Unlike the payload, it depends neither on the version nor on the order of maps and sets.
+    pub(super) hash: [u64; 2],
+}
+
+impl HashedCommand {
+    pub(super) fn new<E: DurableEntity>(command: &E::Command) -> Result<Self, CodecError> {
+        let payload = codec::encode(E::COMMAND_VERSION, command)?.into();
+        let hash = digest(&codec::canonical(command)?);
+        Ok(Self { payload, hash })
+    }
+}
 
 /// What tells some work from the other work of its command.
 #[derive(Serialize)]
@@ -24,9 +42,11 @@ pub(super) enum Identity<'a> {
     NamedTask(&'a str, &'a str),
     /// The kind, and a hash of the arguments.
     Task(&'a str, [u64; 2]),
-    /// The recipient, and a hash of the command.
-    Message(&'a Address, [u64; 2]),
-    Timer(&'a str),
+    /// The recipient, and a hash of the command. A saga has only its ID, like a task with a name.
+    Message(&'a Address, Option<[u64; 2]>),
+    /// The name, and the time if the schedule names one. After a restore, a timer that sets itself
+    /// for the next period would otherwise give that the keys of a period that has passed.
+    Timer(&'a str, Option<u64>),
 }
 
 pub(super) struct Cause<'a> {
@@ -67,9 +87,9 @@ impl<'a> Cause<'a> {
 }
 
 impl<'a> Identity<'a> {
-    pub(super) fn of_task(kind: &'a str, name: &'a str, arguments: &[u8]) -> Self {
+    pub(super) fn of_task(kind: &'a str, name: &'a str, arguments: [u64; 2]) -> Self {
         if name.is_empty() {
-            Self::Task(kind, digest(arguments))
+            Self::Task(kind, arguments)
         } else {
             Self::NamedTask(kind, name)
         }

@@ -12,6 +12,7 @@ use greenroom::trace::TraceParent;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
+use super::causes::HashedCommand;
 use super::definition::{CommandTarget, DurableEntity, NoEvents};
 use super::host::EntityHost;
 use super::keys::key_text;
@@ -76,13 +77,28 @@ pub(crate) struct Changes {
     pub(crate) is_dirty: bool,
     /// Whether the entity is deleted after `events`.
     pub(crate) is_deleted: bool,
-    pub(crate) messages: Vec<(Address, Body)>,
+    pub(crate) messages: Vec<NewMessage>,
     /// The timers that are set or cancelled, in order and each once.
-    pub(crate) timers: Vec<(String, Option<Body>)>,
+    pub(crate) timers: Vec<(String, Option<NewTimer>)>,
     pub(super) task_changes: Option<Box<TaskChanges>>,
     pub(crate) error: Option<Failure>,
     /// Whether the error is that this node lacks a component, which it may be about to start.
     pub(crate) lacks_component: bool,
+}
+
+/// A message or the start of a saga that is not committed yet.
+pub(crate) struct NewMessage {
+    pub(crate) to: Address,
+    pub(crate) body: Body,
+    /// That of its [`HashedCommand`]. The start of a saga has none.
+    pub(crate) hash: Option<[u64; 2]>,
+}
+
+/// A timer that is not committed yet.
+pub(crate) struct NewTimer {
+    pub(crate) body: Body,
+    /// The time of its first tick, if its schedule names that instead of a delay.
+    pub(crate) fixed_time: Option<u64>,
 }
 
 impl Scope {
@@ -140,23 +156,27 @@ impl Scope {
 
         let mut changes = self.changes.lock();
         match body() {
-            Ok(body) => changes.messages.push((to, body)),
+            Ok(body) => changes.messages.push(NewMessage {
+                to,
+                body,
+                hash: None,
+            }),
             Err(error) => changes.fail(error),
         }
     }
 }
 
 impl Changes {
-    pub(crate) fn set_timer(&mut self, name: &str, body: Option<Body>) {
+    pub(crate) fn set_timer(&mut self, name: &str, timer: Option<NewTimer>) {
         self.timers.retain(|(other, _)| other != name);
-        self.timers.push((name.to_owned(), body));
+        self.timers.push((name.to_owned(), timer));
     }
 
     /// Makes `cause` that of the messages, timers and tasks that have none.
     pub(crate) fn set_cause(&mut self, cause: TraceParent) {
-        let messages = self.messages.iter_mut().map(|(_, body)| body);
-        let timers = self.timers.iter_mut().flat_map(|(_, body)| body);
-        for body in messages.chain(timers) {
+        let messages = self.messages.iter_mut().map(|message| &mut message.body);
+        let timers = self.timers.iter_mut().flat_map(|(_, timer)| timer);
+        for body in messages.chain(timers.map(|timer| &mut timer.body)) {
             body.cause.get_or_insert_with(|| Box::new(cause));
         }
 
@@ -235,9 +255,9 @@ impl<E: DurableEntity> EntityContext<E> {
     /// or sets a timer.
     ///
     /// The entity's tasks, messages and sagas continue, including those of this command. To stop a
-    /// task, [cancel](Self::cancel_task) it. An outcome, or a message to the entity itself, does
-    /// not bring it back, and is logged as a warning instead of being handled. A command from
-    /// anyone else, including a step of such a saga, finds a new entity.
+    /// task, [cancel](Self::cancel_task) it. None of them brings it back: an outcome, a message to
+    /// the entity itself, and a step of such a saga are logged as warnings instead of being
+    /// handled. A command from anyone else finds a new entity.
     ///
     /// See `docs/protocols/durable.md#deletion`.
     ///
@@ -297,11 +317,13 @@ impl<E: DurableEntity> EntityContext<E> {
                 )));
             }
 
-            Ok(OutgoingTarget::Timer(Box::new(Timer {
+            let fixed_time = schedule.fixed_time();
+            let timer = Box::new(Timer {
                 name,
                 scheduled: unix_millis(schedule.first_tick(self.now())?),
                 repeat: schedule.repeat,
-            })))
+            });
+            Ok(OutgoingTarget::Timer { timer, fixed_time })
         };
 
         Outgoing::new(&self.scope.changes, target())
@@ -323,7 +345,7 @@ impl<E: DurableEntity> EntityContext<E> {
         let changes = self.scope.changes.lock();
 
         match changes.timers.iter().find(|(other, _)| *other == name) {
-            Some((_, body)) => body.is_some(),
+            Some((_, timer)) => timer.is_some(),
             None => self.scope.timers.contains_key(name.as_str()),
         }
     }
@@ -374,7 +396,10 @@ pub struct Outgoing<'a, E> {
 
 enum OutgoingTarget {
     Entity(Address),
-    Timer(Box<Timer>),
+    Timer {
+        timer: Box<Timer>,
+        fixed_time: Option<u64>,
+    },
 }
 
 impl<'a, E: DurableEntity> Outgoing<'a, E> {
@@ -402,24 +427,26 @@ impl Changes {
     fn record(
         &mut self,
         target: Result<OutgoingTarget, Failure>,
-        command: Result<Vec<u8>, CodecError>,
+        command: Result<HashedCommand, CodecError>,
     ) {
         match (target, command) {
             (Ok(OutgoingTarget::Entity(to)), Ok(command)) => {
-                self.messages.push((to, Body::message(command.into())));
+                let body = Body::message(command.payload);
+                let hash = Some(command.hash);
+                self.messages.push(NewMessage { to, body, hash });
             }
-            (Ok(OutgoingTarget::Timer(_)), _) if self.is_deleted => {
+            (Ok(OutgoingTarget::Timer { .. }), _) if self.is_deleted => {
                 self.fail(Failure::message(
                     "a command cannot set a timer after `delete`",
                 ));
             }
-            (Ok(OutgoingTarget::Timer(timer)), Ok(command)) => {
+            (Ok(OutgoingTarget::Timer { timer, fixed_time }), Ok(command)) => {
                 let name = timer.name.clone();
                 let body = Body {
                     timer: Some(timer),
-                    ..Body::message(command.into())
+                    ..Body::message(command.payload)
                 };
-                self.set_timer(&name, Some(body));
+                self.set_timer(&name, Some(NewTimer { body, fixed_time }));
             }
             (Err(error), _) => self.fail(error),
             (_, Err(error)) => self.fail(error.in_record("a message or a timer")),
@@ -431,7 +458,7 @@ impl<E: DurableEntity> CommandTarget<E> for Outgoing<'_, E> {
     type Call<R> = ();
 
     fn call_command<R>(self, command: E::Command) {
-        let command = codec::encode(E::COMMAND_VERSION, &command);
+        let command = HashedCommand::new::<E>(&command);
         self.changes.lock().record(self.target, command);
     }
 }

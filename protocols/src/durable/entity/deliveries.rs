@@ -11,7 +11,7 @@ use super::definition::Output;
 use super::execution::accept;
 use super::handler::Origin;
 use crate::durable::shard::commit::Commit;
-use crate::durable::store::records::{EntityKeys, Inbox, KeySeed, Timer, encode};
+use crate::durable::store::records::{EntityKeys, Inbox, Timer, encode};
 use crate::durable::wire::{Cleanup, Delivery, Message, Messages, Receipt, Refusal, not_owned};
 use crate::durable::workers::inbox::{SenderId, finish_cleanup, is_obsolete, read_inbox};
 
@@ -133,10 +133,9 @@ impl EntityActor {
             })?;
         } else if body.outcome.is_none() {
             let is_own = *sender.entity_type == **self.host.name() && *sender.key == *self.key;
-            let unique = || KeySeed::of_id(sender.entity_type, sender.key, last, message.since);
             let origin = Origin::Message {
                 body,
-                seed: body.seed.unwrap_or_else(unique),
+                seed: message.seed(sender.entity_type, sender.key),
                 own_work: is_own.then_some(last),
                 timeout: limit,
             };
@@ -172,11 +171,10 @@ impl EntityActor {
             return Ok(());
         };
 
-        let unique = || KeySeed::of_id(self.host.name(), &self.key, tick.position.id, tick.since);
         let origin = Origin::Timer {
             timer,
             body,
-            seed: body.seed.unwrap_or_else(unique),
+            seed: tick.seed(self.host.name(), &self.key),
             timeout: limit,
         };
         let handled = self.execute(&body.payload, origin, |_, _, output| accept(output));

@@ -12,7 +12,7 @@ use tracing::field::Empty;
 use tracing::{Span, info_span};
 
 use super::activation::Activation;
-use super::context::{HostLink, Scope};
+use super::context::{HostLink, NewTimer, Scope};
 use super::definition::Output;
 use super::host::EntityHost;
 use crate::durable::schedule::{Tick, system_time};
@@ -176,6 +176,10 @@ fn begin_tick(scope: &mut Scope, timer: &Timer, body: &Body, seed: KeySeed) -> R
         cause: body.cause.clone(),
         seed: Some(seed.after_ticks(missed + 1, scheduled - timer.scheduled)),
         ..Body::message(body.payload.clone())
+    });
+    let next = next.map(|body| NewTimer {
+        body,
+        fixed_time: None,
     });
     scope.changes.get_mut().set_timer(&timer.name, next);
 

@@ -97,6 +97,7 @@ impl EntityHost {
             StepOutcome::Done(_) => "is skipped, because its step is done",
             StepOutcome::Refused(_) => "is skipped, because its step is refused",
             StepOutcome::Cancelled => "is skipped, because its step is cancelled",
+            StepOutcome::Skipped => "is skipped, because the entity was deleted",
         };
 
         let kind = CommandKind::Call { request_id: None };

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::activation::{Activation, run_user_code};
 use super::causes::{Cause, Identity};
-use super::context::{Events, Scope};
+use super::context::{Events, NewMessage, NewTimer, Scope};
 use super::handler::Origin;
 use super::host::EntityHost;
 use super::pending_tasks::MovedTasks;
@@ -17,10 +17,13 @@ use crate::durable::schedule::Repeat;
 use crate::durable::shard::commit::Commit;
 use crate::durable::shard::feed::{Content, Item};
 use crate::durable::store::records::{
-    Address, EntityKeys, FeedEntry, KeySeed, Marks, Position, Queued, ShardKey, StoredEvent, Trim,
-    digest, encode,
+    Address, Destination, EntityKeys, FeedEntry, KeySeed, Marks, Position, Queued, ShardKey,
+    StoredEvent, Trim, digest, encode,
 };
 use crate::durable::wire::{Refusal, Response, Updates};
+
+/// The least time that a commit is taken to need. With it, the doubt of an endless chain ends.
+const MIN_COMMIT_MILLIS: u64 = 1;
 
 /// What changes in memory once a commit has been accepted.
 pub(crate) struct Prepared {
@@ -56,8 +59,11 @@ impl Activation {
         let is_deleted = changes.is_deleted;
         let has_messages = !changes.messages.is_empty();
         let has_work = has_messages || !changes.timers.is_empty() || changes.task_changes.is_some();
-        let awaits_message = changes.messages.iter().any(|(to, body)| {
-            body.callback.is_some() || (to.key == *key && *to == Address::entity(host.name(), key))
+        let awaits_message = changes.messages.iter().any(|NewMessage { to, body, .. }| {
+            let is_to_itself = to.key == *key && *to == Address::entity(host.name(), key);
+            // A step of the saga can call this entity.
+            let starts_saga = matches!(to.destination, Destination::Sagas(_));
+            body.callback.is_some() || is_to_itself || starts_saga
         });
         let mut new_tasks = changes.task_changes.iter().flat_map(|tasks| &tasks.started);
         let can_return = awaits_message || new_tasks.any(|task| task.callback.is_some());
@@ -120,16 +126,14 @@ impl Activation {
                 }
                 Some(Repeat::Every(_)) | None => seed,
             }),
-            // Otherwise, an endless chain of tasks would be in doubt forever.
             Origin::Message { mut seed, .. } | Origin::Step { mut seed } => {
-                if !host
-                    .engine
-                    .node
-                    .sharding
-                    .may_be_replayed(seed.earliest, now)
-                {
-                    seed.earliest = now;
-                }
+                // The lost cluster may have been faster than this one, so only its commit counts.
+                let sharding = &host.engine.node.sharding;
+                seed.earliest = if sharding.may_have_been_lost(seed.earliest) {
+                    seed.earliest + MIN_COMMIT_MILLIS
+                } else {
+                    now
+                };
                 Some(seed)
             }
         }
@@ -243,9 +247,9 @@ fn prepare_messages(
     cause: &mut Cause<'_>,
     commit: &mut Commit,
 ) {
-    for (to, mut body) in take(&mut scope.changes.get_mut().messages) {
+    for NewMessage { to, mut body, hash } in take(&mut scope.changes.get_mut().messages) {
         let id = shard.next_id();
-        body.seed = cause.derive(|| Identity::Message(&to, digest(&body.payload)));
+        body.seed = cause.derive(|| Identity::Message(&to, hash));
         if let Some(callback) = &mut body.callback {
             let seed = body.seed.unwrap_or_else(|| cause.unique(id, scope.now));
             callback.bind(id, seed);
@@ -273,7 +277,7 @@ fn prepare_timers(
     let keys = EntityKeys(key);
     let mut count = scope.timers.len();
 
-    for (name, body) in take(&mut scope.changes.get_mut().timers) {
+    for (name, timer) in take(&mut scope.changes.get_mut().timers) {
         let to = Address::entity(shard.engine.name(), key);
         if let Some(&position) = scope.timers.get(&name) {
             commit.delete(ShardKey::Queue(position).encode());
@@ -282,7 +286,11 @@ fn prepare_timers(
             count -= 1;
         }
 
-        let Some(mut body) = body else {
+        let Some(NewTimer {
+            mut body,
+            fixed_time,
+        }) = timer
+        else {
             prepared.timers.push((name, None));
             continue;
         };
@@ -293,7 +301,7 @@ fn prepare_timers(
 
         // The next tick of a periodic timer has the seed of that timer already.
         if body.seed.is_none() {
-            body.seed = cause.derive(|| Identity::Timer(&name));
+            body.seed = cause.derive(|| Identity::Timer(&name, fixed_time));
             if let Some(seed) = &mut body.seed {
                 seed.earliest = seed.earliest.saturating_add(due - scope.now);
             }

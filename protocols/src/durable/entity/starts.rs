@@ -9,7 +9,8 @@ use greenroom::codec::{self, CodecError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::context::{EntityContext, HostLink, MAX_NAME_LEN, Outgoing, Scope};
+use super::causes::HashedCommand;
+use super::context::{EntityContext, HostLink, MAX_NAME_LEN, NewMessage, Outgoing, Scope};
 use super::definition::{CommandTarget, DurableEntity};
 use super::keys::check_len;
 use crate::durable::attempt::{Task, TaskState};
@@ -89,9 +90,9 @@ impl Scope {
         name: Option<String>,
         kind: &str,
         key: &str,
-        command: Result<Vec<u8>, CodecError>,
+        command: Result<HashedCommand, CodecError>,
     ) -> Option<Work> {
-        let payload = || {
+        let command = || {
             if let Some(name) = &name {
                 self.check_free(name)?;
             }
@@ -101,10 +102,10 @@ impl Scope {
             command.map_err(|error| error.in_record("the arguments of a task"))
         };
 
-        let payload = payload();
+        let command = command();
         let mut changes = self.changes.lock();
-        let payload = match payload {
-            Ok(payload) => payload.into(),
+        let HashedCommand { payload, hash } = match command {
+            Ok(command) => command,
             Err(error) => {
                 changes.fail(error);
                 return None;
@@ -127,7 +128,8 @@ impl Scope {
             error: None,
             state: TaskState::Pending,
             position: Position::first_at(self.now),
-            seed: KeySeed::default(),
+            // The commit combines it with the cause of the command.
+            seed: KeySeed { hash, earliest: 0 },
         };
         tasks.started.push(StoredTask {
             summary,
@@ -189,7 +191,7 @@ impl Scope {
             }
             (Some(Work::Message(index)), _) => {
                 let size = callback.command.len();
-                let (to, body) = &mut changes.messages[index];
+                let NewMessage { to, body, .. } = &mut changes.messages[index];
                 body.callback = Some(Box::new(callback));
 
                 if matches!(to.destination, Destination::Sagas(_))
@@ -340,7 +342,7 @@ impl<'a, E: DurableEntity> NewTask<'a, E> {
     /// It has no receiver, so that it hides no method of a task.
     #[doc(hidden)]
     pub fn start<R>(this: Self, kind: &str, key: &str, command: &E::Command) -> Started<'a, E, R> {
-        let command = codec::encode(E::COMMAND_VERSION, command);
+        let command = HashedCommand::new::<E>(command);
         let work = this.scope.start_task(this.name, kind, key, command);
         Started::new(this.scope, work)
     }

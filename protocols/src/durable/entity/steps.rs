@@ -6,9 +6,13 @@ use super::execution::accept;
 use super::handler::Origin;
 use crate::durable::engine::Counter;
 use crate::durable::shard::commit::Commit;
-use crate::durable::store::records::{EntityKeys, Inbox, KeySeed, StepOutcome, encode};
+use crate::durable::store::records::{Address, EntityKeys, Inbox, KeySeed, StepOutcome, encode};
 use crate::durable::wire::{Refusal, StepAction, StepId};
 use crate::durable::workers::inbox::{SenderId, is_obsolete, read_inbox};
+
+/// The saga gets stuck with this error, instead of claiming that nothing remains of it.
+const CANNOT_UNDO: &str = "the entity was deleted after it had started the saga, so its step \
+    cannot be undone; settle that by hand, and run `greenroom sagas force-finish`";
 
 impl EntityActor {
     /// Returns the outcome that `step` has after `action`.
@@ -61,12 +65,22 @@ impl EntityActor {
                 StepOutcome::Cancelled
             }
             (None, _) | (Some(StepOutcome::Done(_)), StepAction::Compensate) => {
+                if self.has_outlived(step).await? {
+                    if action == StepAction::Compensate {
+                        return Err(Refusal::failed(CANNOT_UNDO));
+                    }
+
+                    let skipped = record(StepOutcome::Skipped);
+                    self.commit_records(|this, commit| put(this, commit, &skipped))?;
+                    return Ok(StepOutcome::Skipped);
+                }
+
                 let finish = |this: &Self, commit: &mut Commit, output: &Output| {
                     // A saga that has begun must be able to finish, or to compensate.
                     commit.needs_space = false;
                     put(this, commit, &record(outcome_of(output)?))
                 };
-                let seed = KeySeed::new(&("step", step, action), step.started_at);
+                let seed = seed_of(step, action);
                 let origin = Origin::Step { seed };
                 let output = self.execute(command, origin, finish).await?;
                 return outcome_of(&output);
@@ -82,4 +96,25 @@ impl EntityActor {
         self.host.log_skipped_step(&self.key, command, &outcome);
         Ok(outcome)
     }
+
+    /// Returns whether this entity has started the saga of `step`, and has been deleted since.
+    async fn has_outlived(&mut self, step: &StepId) -> Result<bool, Refusal> {
+        let this = Address::entity(self.host.name(), &self.key);
+        let Some(start) = step.start.as_ref().filter(|start| start.sender == this) else {
+            return Ok(false);
+        };
+
+        let activation = self.take_activation().await?;
+        let marks = self.activation.insert(activation).marks;
+        Ok(marks.has_outlived(start.id))
+    }
+}
+
+fn seed_of(step: &StepId, action: StepAction) -> KeySeed {
+    let number = (&step.sender_type, &step.sender, step.saga, step.started_at);
+    let saga = match &step.start {
+        Some(start) => start.seed.hash,
+        None => KeySeed::new(&number, step.started_at).hash,
+    };
+    KeySeed::new(&("step", saga, step.index, action), step.earliest)
 }

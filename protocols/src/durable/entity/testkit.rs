@@ -106,13 +106,13 @@ impl<E: DurableEntity> EntityContext<E> {
         let changed = take(&mut self.valid_changes().timers);
 
         let mut set = Vec::new();
-        for (name, body) in changed {
+        for (name, timer) in changed {
             self.scope.timers.remove(&name);
             if let Some(Body {
                 payload,
                 timer: Some(timer),
                 ..
-            }) = body
+            }) = timer.map(|timer| timer.body)
             {
                 let position = Position::first_at(timer.scheduled);
                 self.scope.timers.insert(name.clone(), position);
@@ -147,7 +147,8 @@ impl<E: DurableEntity> EntityContext<E> {
     fn take_sent(&self, destination: &Destination) -> Vec<(Address, Body)> {
         let messages = &mut self.valid_changes().messages;
         messages
-            .extract_if(.., |(to, _)| to.destination == *destination)
+            .extract_if(.., |message| message.to.destination == *destination)
+            .map(|message| (message.to, message.body))
             .collect()
     }
 

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use super::projector::Projector;
 use crate::durable::cursor::rounds::Part;
 use crate::durable::engine::undelivered;
-use crate::durable::entity::context::{Changes, Outgoing};
+use crate::durable::entity::context::{Changes, NewMessage, Outgoing};
 use crate::durable::entity::definition::DurableEntity;
 use crate::durable::handle::OwnedShard;
 use crate::durable::shard::commit::Commit;
@@ -189,7 +189,7 @@ fn messages_of(
         return Err(Refusal::failed(error));
     }
 
-    for (to, body) in changes.messages {
+    for NewMessage { to, body, .. } in changes.messages {
         let context = shard.context();
         context.enqueue_message(&mut commit, Arc::clone(sender), to, body);
     }

@@ -24,6 +24,7 @@ use crate::durable::effects::Wakeup;
 use crate::durable::engine::{AttemptResult, Beginning, Engine, Jobs, Lease};
 use crate::durable::handle::{OwnedShard, SharedEngine};
 use crate::durable::router::Router;
+use crate::durable::schedule::{Now, millis};
 use crate::durable::shard::commit::Progress;
 use crate::durable::shard::state::AwaitedWrite;
 use crate::durable::store::Page;
@@ -354,7 +355,10 @@ impl TaskRunner {
 
         let end = AttemptEnd {
             owner: ownership.owner,
-            task: Arc::clone(&task),
+            task: match result {
+                Ok(_) => self.with_duration(&task, now),
+                Err(_) => Arc::clone(&task),
+            },
             sequel: self.sequel(kind, &task, progress, result),
         };
         if beginning == Some(Beginning::Inherited) {
@@ -363,6 +367,20 @@ impl TaskRunner {
         self.store_end(&shard, Arc::new(end)).await;
         self.engine
             .update(|engine| engine.on_attempt_stored(ownership, summary));
+    }
+
+    /// Returns `task`, of which an attempt has succeeded that began at `start`. A cluster that was
+    /// lost in a restore has needed that time too, before it could handle the outcome.
+    fn with_duration(&self, task: &Arc<StoredTask>, start: Now) -> Arc<StoredTask> {
+        let mut task = Arc::clone(task);
+        let sharding = &self.engine.node.sharding;
+        if sharding.may_have_been_lost(task.summary.seed.earliest)
+            && let Some(callback) = &mut Arc::make_mut(&mut task).callback
+        {
+            let duration = self.engine.now().uptime.saturating_sub(start.uptime);
+            callback.seed.earliest += millis(duration);
+        }
+        task
     }
 
     /// Calls the method of the task once the write `sequence` has stored that the attempt begins.

@@ -26,7 +26,7 @@ use tracing::{Span, info_span};
 use super::host::{Resumable, SagaHost};
 use super::stored::{Entry, Failures, Outcome, Place, Start, aborted, waiting_step};
 use super::wire::{Answer, Caller, SagaResult, Starter};
-use crate::durable::{StepId, TARGET, encode};
+use crate::durable::{StartMessage, StepId, TARGET, encode, millis};
 use crate::host::retry_delay;
 use crate::saga::stand_in::StandIn;
 use crate::saga::step_context::attempt_timed_out;
@@ -146,6 +146,10 @@ pub(super) struct Active {
     errors: BTreeMap<usize, Failures>,
     /// The steps of which an earlier attempt may have had an effect.
     in_doubt: BTreeSet<usize>,
+    /// The earliest wall time at which any cluster can have ended the waits that have ended here.
+    earliest_wakeup: u64,
+    /// The same for each step that has begun to wait, if that gets no signal.
+    earliest_wait_ends: BTreeMap<usize, u64>,
     has_new_errors: bool,
     pub(super) has_stored_errors: bool,
     /// The records to store with the outcome of a step, or with that of its compensation.
@@ -217,6 +221,8 @@ impl Active {
             suspension: None,
             errors: BTreeMap::new(),
             in_doubt: BTreeSet::new(),
+            earliest_wakeup: 0,
+            earliest_wait_ends: BTreeMap::new(),
             has_new_errors: false,
             has_stored_errors: false,
             step_writes: BTreeMap::new(),
@@ -297,8 +303,10 @@ impl Active {
 
     /// Takes note of the next entry of the log.
     pub(super) fn append(&mut self, entry: &Entry) {
-        let graph = &self.definition.graph;
         for record in &entry.records {
+            self.note_wait(record, entry.time);
+
+            let graph = &self.definition.graph;
             match record {
                 SagaLogRecord::StepCompleted(step, value)
                 | SagaLogRecord::Signaled(step, value) => {
@@ -342,6 +350,41 @@ impl Active {
 
     pub(super) fn handle(&mut self, input: Input<Bytes>) {
         self.machine.handle(self.now, input);
+    }
+
+    /// Returns the message that has started the saga, if an entity has sent it.
+    pub(super) fn start_message(&self) -> Option<&StartMessage> {
+        self.starter.as_ref().map(|starter| &starter.message)
+    }
+
+    /// Returns the earliest wall time at which any cluster can have started the saga.
+    pub(super) fn earliest_start(&self) -> u64 {
+        let start = self.start_message();
+        start.map_or(self.started_at, |start| start.seed.earliest)
+    }
+
+    /// Returns the earliest wall time at which any cluster can have got this far. If that is before
+    /// a restore, the next steps may have run already.
+    pub(super) fn earliest_time(&self) -> u64 {
+        self.earliest_start().max(self.earliest_wakeup)
+    }
+
+    /// Advances `earliest_wakeup` by a `record` that was written at `time`.
+    fn note_wait(&mut self, record: &SagaLogRecord<Bytes>, time: u64) {
+        let wakeup = match *record {
+            SagaLogRecord::WaitStarted(step, until) => {
+                let end = self.started_at.saturating_add(millis(until));
+                let earliest_end = self
+                    .earliest_time()
+                    .saturating_add(end.saturating_sub(time));
+                self.earliest_wait_ends.insert(step, earliest_end);
+                None
+            }
+            SagaLogRecord::WaitElapsed(step) => self.earliest_wait_ends.remove(&step),
+            SagaLogRecord::Signaled(..) => Some(time),
+            _ => None,
+        };
+        self.earliest_wakeup = self.earliest_wakeup.max(wakeup.unwrap_or(0));
     }
 
     /// Returns whether the store has all that the saga knows.
@@ -432,6 +475,7 @@ impl Active {
         let stored_name = definition.graph.name_of(step);
         let mut key = executor.idempotency_key(self.number, run, stored_name);
         key.completed_earlier = self.earlier_outputs.contains_key(name);
+        key.cause = self.start_message().map(|start| start.seed.hash);
 
         let writes = StepWrites::default();
         let mut context = StepContext::new(
@@ -520,6 +564,10 @@ impl Active {
 
         let error = attempted.result.as_ref().err();
         let retry_after = error.map_or(Duration::ZERO, StepError::requested_delay);
+        let sharding = &sagas.engine.node.sharding;
+        if error.is_some() && sharding.may_have_been_lost(self.earliest_time()) {
+            self.in_doubt.insert(step);
+        }
         let outcome = self.note_result(attempted, max_size);
         self.report_failures(step, sagas);
 

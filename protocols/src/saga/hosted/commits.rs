@@ -9,11 +9,13 @@ use bytes::Bytes;
 use super::active::{Active, Records};
 use super::partition::SagaPartition;
 use super::stored::{Entry, Place, RUNNING, WAITING};
+use super::wire::Starter;
 use crate::durable::sagas::key_of;
 use crate::durable::{
     Address, BacklogLimit, Commit, Destination, EntityKeys, MAX_MILLIS, Position, Queued, Refusal,
     ShardKey, Source, TaskError, encode, millis,
 };
+use crate::saga::Aborted;
 
 /// The numbers of runs that one write of the head reserves.
 pub(super) const RESERVED_RUNS: u64 = 1 << 10;
@@ -239,24 +241,39 @@ impl SagaPartition {
 
     /// Sends the outcome of `saga` to the entity that has started it, if that waits for it.
     fn answer_starter(&self, commit: &mut Commit, saga: &Active) {
-        let Some(starter) = &saga.starter else {
+        let Some(Starter {
+            message,
+            callback: Some(callback),
+        }) = saga.starter.as_deref()
+        else {
             return;
         };
 
         // The commit has two other copies of the result.
         let limit = self.max_value_size() / 2;
+        let sharding = &self.sagas.engine.node.sharding;
         let result = match saga.result() {
             Ok(result) if (1..=limit).contains(&result.len()) => Ok(result),
             Ok(_) => Err(TaskError::ResultLost(format!(
                 "it cannot be encoded, or exceeds {limit} bytes"
             ))),
+            Err(aborted @ Aborted::Refused { .. }) => Err(TaskError::Refused(aborted.to_string())),
+            Err(aborted) if sharding.may_have_been_lost(saga.earliest_start()) => {
+                Err(TaskError::Exhausted(format!(
+                    "{aborted}, but later steps may have run before a restore"
+                )))
+            }
             Err(aborted) => Err(TaskError::Refused(aborted.to_string())),
         };
 
         let source = Source::Saga(Arc::clone(&self.sagas.name));
-        let body = starter.callback.body(result, source, saga.started_by);
+        let mut body = callback.body(result, source, saga.started_by);
+        if let Some(seed) = &mut body.seed {
+            seed.earliest = saga.earliest_time();
+        }
+
         let sender = key_of(self.keys.partition).into();
-        let to = starter.entity.clone();
+        let to = message.sender.clone();
         self.shard
             .context()
             .enqueue_message(commit, sender, to, body);

@@ -462,6 +462,8 @@ impl SagaPartition {
             saga: saga.number,
             started_at: saga.started_at,
             index: step as u32,
+            earliest: saga.earliest_time(),
+            start: saga.start_message().cloned().map(Box::new),
         };
         let attempt = saga.attempt(&self.executor, run, id, step, handler, span);
 

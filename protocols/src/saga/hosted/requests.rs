@@ -55,7 +55,7 @@ impl SagaPartition {
 
         let deadline = Instant::now() + timeout.min(MAX_SLEEP);
         let (action, starter) = match action {
-            Action::StartFor(input, starter) => (Action::Start(input), starter),
+            Action::StartFor(input, starter) => (Action::Start(input), Some(starter)),
             action => (action, None),
         };
         let reply = Caller {
@@ -215,7 +215,7 @@ impl SagaPartition {
     }
 
     fn can_answer(&self, caller: &Caller) -> bool {
-        let Some(starter) = &caller.starter else {
+        let Some(start) = caller.awaited_start() else {
             return true;
         };
 
@@ -223,7 +223,7 @@ impl SagaPartition {
         let sender = key_of(self.keys.partition);
         self.sagas
             .engine
-            .read(|engine| engine.has_backlog_room(shard, sender, &starter.entity))
+            .read(|engine| engine.has_backlog_room(shard, sender, &start.sender))
     }
 
     fn overloaded(&self) -> Answer {
@@ -244,9 +244,9 @@ impl SagaPartition {
         input: &[u8],
         caller: &Caller,
     ) -> Result<(), Denial> {
-        if let Some(new) = &caller.starter {
-            let is_repeat =
-                starter.is_some_and(|old| old.entity == new.entity && old.message == new.message);
+        if let Some(new) = caller.awaited_start() {
+            let old = starter.map(|starter| &starter.message);
+            let is_repeat = old.is_some_and(|old| old.sender == new.sender && old.id == new.id);
             return is_repeat.then_some(()).ok_or(Denial::DuplicateId);
         }
 

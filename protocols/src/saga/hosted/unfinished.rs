@@ -21,10 +21,11 @@ pub(crate) async fn visit_sagas(
 
     let mut visit_start = |start: Start| {
         visit(name, StoredWork::Saga(start.fingerprint))?;
-        start
-            .starter
-            .iter()
-            .try_for_each(|starter| starter.entity.visit(starter.callback.work(), visit))
+        start.starter.iter().try_for_each(|starter| {
+            let entity = &starter.message.sender;
+            let mut callback = starter.callback.iter();
+            callback.try_for_each(|callback| entity.visit(callback.work(), visit))
+        })
     };
     let mut visit = |value: &[u8]| {
         // No release can resume a saga whose start is corrupt.

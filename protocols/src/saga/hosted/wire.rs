@@ -11,7 +11,7 @@ use greenroom_protocols_core::saga::SagaOutcome;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::durable::{Address, Callback, Message, MessageId, Position, Refusal, Response};
+use crate::durable::{Address, Callback, Message, Position, Refusal, Response, StartMessage};
 use crate::saga::{Aborted, ActiveSaga, HistoryEvent, SagaState};
 
 /// The encoded result of a saga, which is empty if it could not be stored.
@@ -52,33 +52,39 @@ pub(super) struct Caller {
     pub(super) starter: Option<Box<Starter>>,
 }
 
-/// The entity that has started a saga and waits for its outcome.
+/// The entity that has started a saga.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Starter {
-    pub(super) entity: Address,
-    /// Tells a repeat from another start.
-    pub(super) message: MessageId,
-    pub(super) callback: Box<Callback>,
+    pub(super) message: StartMessage,
+    /// Set if the entity waits for the outcome.
+    pub(super) callback: Option<Box<Callback>>,
 }
 
 impl Action {
     /// Returns the start that `message` of the entity `key` stands for.
     pub(super) fn for_entity(entity_type: &Arc<str>, key: &Arc<str>, message: &Message) -> Self {
         let body = &message.body;
-        let starter = body.callback.clone().map(|callback| {
-            Box::new(Starter {
-                entity: Address::entity(entity_type, key),
-                message: message.position.id,
-                callback,
-            })
-        });
-        Self::StartFor(body.payload.clone(), starter)
+        let starter = Starter {
+            message: StartMessage {
+                sender: Address::entity(entity_type, key),
+                id: message.position.id,
+                seed: message.seed(entity_type, key),
+            },
+            callback: body.callback.clone(),
+        };
+        Self::StartFor(body.payload.clone(), Box::new(starter))
     }
 }
 
 impl Caller {
     pub(super) fn send(self, answer: Result<Answer, Refusal>) {
         self.reply.send(answer);
+    }
+
+    /// Returns the start, if it is by an entity that waits for the outcome.
+    pub(super) fn awaited_start(&self) -> Option<&StartMessage> {
+        let starter = self.starter.as_deref()?;
+        starter.callback.is_some().then_some(&starter.message)
     }
 
     pub(super) fn is_waiting(&self, now: Instant) -> bool {
@@ -91,7 +97,7 @@ pub(crate) enum Action {
     /// Starts the saga with this input, and answers once that is durable.
     Start(Bytes),
     /// Like `Start`, from an entity.
-    StartFor(Bytes, Option<Box<Starter>>),
+    StartFor(Bytes, Box<Starter>),
     /// Like `Start`, but answers like `Settled`.
     Run(Bytes),
     /// Answers once the saga has finished or only waits.

@@ -24,6 +24,7 @@ fn key(saga: u64, epoch: u64, watermark: u64, open: &[u64]) -> IdempotencyKey {
         completed_earlier: false,
         watermark,
         open_below_watermark: open.iter().map(|run| (*run, run + 1)).collect(),
+        cause: None,
     }
 }
 

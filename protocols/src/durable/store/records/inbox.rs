@@ -49,6 +49,8 @@ pub(crate) enum StepOutcome {
     Refused(String),
     /// The step was compensated, or given up before it had arrived.
     Cancelled,
+    /// The entity has started the saga, and has been deleted since.
+    Skipped,
 }
 
 /// The reply of an entity, as a saga or an outcome stores it.
