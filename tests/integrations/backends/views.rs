@@ -1,6 +1,7 @@
 //! The views in which a DBA reads the entities and sagas.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::codec;
@@ -13,6 +14,7 @@ use greenroom_support::wait::eventually;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tempfile::TempDir;
+use tokio::sync::Notify;
 
 use crate::shop::{start, start_in, stop};
 
@@ -153,8 +155,10 @@ async fn views_show_events_timers_parked_messages_and_sagas_smoke() -> ActorResu
     Ok(())
 }
 
+#[derive(Clone)]
 struct Invoice {
     is_restarted: bool,
+    charge_hangs: Arc<Notify>,
 }
 
 #[entity(name = "invoices", state = Vec<u32>)]
@@ -174,7 +178,10 @@ impl Invoice {
         match task.attempt {
             attempt if self.is_restarted => Ok(attempt),
             1 => Err(StepError::unknown(format!("{bank} is down"))),
-            _ => pending().await,
+            _ => {
+                self.charge_hangs.notify_one();
+                pending().await
+            }
         }
     }
 
@@ -213,6 +220,7 @@ impl Invoice {
 async fn views_follow_a_task_that_is_retried_across_a_restart_smoke() -> ActorResult {
     let server = Server::start().expect("PostgreSQL is installed");
     let dir = TempDir::new()?;
+    let charge_hangs = Arc::new(Notify::new());
     let start_node = async |is_restarted| {
         let builder = Cluster::builder().data_dir(dir.path()).cluster_name("shop");
         let builder = builder.postgres(server.connection_string());
@@ -221,9 +229,11 @@ async fn views_follow_a_task_that_is_retried_across_a_restart_smoke() -> ActorRe
         let system = System::builder("shop").shutdown_timeout(Duration::from_secs(10));
         let cluster = start_in(system.build(), builder).await;
         let config = DurableConfig::default().max_attempts(1);
-        let invoices = cluster
-            .durable_with(config, move |_| Invoice { is_restarted })
-            .await;
+        let invoice = Invoice {
+            is_restarted,
+            charge_hangs: Arc::clone(&charge_hangs),
+        };
+        let invoices = cluster.durable_with(config, move |_| invoice.clone()).await;
         invoices.map(|invoice| (cluster, invoice.get("ann")))
     };
 
@@ -259,6 +269,9 @@ async fn views_follow_a_task_that_is_retried_across_a_restart_smoke() -> ActorRe
     expect(columns, "tasks", &[&hold, &payment, &reminder]).await;
     expect("key, recipient", "parked", &["ann|ann"]).await;
     expect("count(*)", "timers", &["0"]).await;
+
+    // The view shows the same row during the backoff, when a stop would interrupt nothing.
+    charge_hangs.notified().await;
     stop(&cluster).await;
     drop((cluster, ann));
 
