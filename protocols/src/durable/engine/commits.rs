@@ -32,8 +32,13 @@ impl Engine {
         let context = self.context(now, ownership);
         context.enqueue_scheduled_trim(&mut commit, feed_end);
 
+        let begun = self.begin_new_tasks(now, ownership, &mut commit);
         let max_size = self.settings.max_write_size;
         let sequence = self.shards.push(ownership, commit, max_size, now.uptime)?;
+        for task in begun {
+            self.tasks.begin_new(ownership, task, sequence);
+        }
+
         if ends_row || self.shards.owned(ownership)?.is_tail_full(max_size) {
             self.checkpoint(now, ownership);
         }

@@ -8,7 +8,7 @@ use crate::durable::effects::Action;
 use crate::durable::schedule::Now;
 use crate::durable::shard::commit::{Commit, Progress, TaskChange};
 use crate::durable::shard::state::Ownership;
-use crate::durable::store::records::{Position, encode};
+use crate::durable::store::records::Position;
 use crate::durable::store::task_records::{StoredTask, TaskKey, TaskSummary};
 use crate::durable::task::table::{Admission, Job, LaneRead};
 use crate::durable::wire::{Demand, Permit, Refusal};
@@ -137,8 +137,39 @@ impl Engine {
         self.tasks.end_read(read, VecDeque::new(), None, wall_time);
     }
 
-    /// Stores that an attempt of `task` begins, so that the next owner knows of it after a crash.
-    /// Returns `None` and frees the slot if it must not begin.
+    /// Gives slots to the tasks of `commit` that need not wait, and returns those tasks. It adds
+    /// the beginnings of their attempts to `commit`, which saves a write for each.
+    pub(super) fn begin_new_tasks(
+        &mut self,
+        now: Now,
+        ownership: Ownership,
+        commit: &mut Commit,
+    ) -> Vec<Arc<StoredTask>> {
+        let mut begun = Vec::new();
+        // A beginning is smaller than its task, so the beginnings at most double the size.
+        if 2 * commit.size > self.settings.max_write_size {
+            return begun;
+        }
+
+        for change in &commit.task_changes {
+            // A suspect must get its turn first.
+            if let TaskChange::Stored(task) = change
+                && !task.is_suspect()
+                && self
+                    .tasks
+                    .try_take_slot(ownership, task.summary.queue_key(), now.wall)
+            {
+                begun.push(Arc::clone(task));
+            }
+        }
+
+        for task in &begun {
+            commit.begin_attempt(&task.summary);
+        }
+        begun
+    }
+
+    /// Stores that an attempt of `task` begins. Returns `None` and frees the slot if it must not.
     pub(crate) fn begin_attempt(
         &mut self,
         now: Now,
@@ -147,7 +178,7 @@ impl Engine {
     ) -> Option<Beginning> {
         self.admit_task(ownership, task, |this| {
             let mut commit = Commit::default();
-            commit.put(task.attempt_key(), encode(&task.entity));
+            commit.begin_attempt(task);
 
             let sequence = this.add_to_write(now, ownership, commit);
             Beginning::AfterWrite(sequence.expect("only an owned shard admits an attempt"))

@@ -23,6 +23,11 @@ impl Commit {
         self.task_changes.push(TaskChange::Stored(task));
     }
 
+    /// Stores that an attempt of `task` begins, so that the next owner knows of it after a crash.
+    pub(crate) fn begin_attempt(&mut self, task: &TaskSummary) {
+        self.put(task.attempt_key(), encode(&task.entity));
+    }
+
     pub(crate) fn delete_task(&mut self, summary: &TaskSummary) {
         if let Some(key) = summary.failing_key() {
             self.delete(key);

@@ -5,7 +5,7 @@
 //! A *lane* has the tasks of one kind and key in one shard, in the order of their due times. Only
 //! the position of its first task is in memory. The keys of a kind take turns. A turn takes a slot
 //! for the key's oldest lane, and only then is the task read. A new task that finds a free slot
-//! needs no read.
+//! needs no read, and the write that stores it also stores that its attempt begins.
 //!
 //! A shard that is *held* starts no attempt, because it is about to move or the cluster is paused.
 //! It has no lanes then, and they are sought again afterward.
@@ -50,8 +50,17 @@ pub(crate) enum Job {
     /// Finds the lanes of a shard that has become active.
     Discover(Ownership),
     Read(LaneRead),
-    /// It has a slot.
-    Attempt(Ownership, Arc<StoredTask>, AbortRegistration),
+    Attempt(AttemptJob),
+}
+
+/// A task that has a slot.
+pub(crate) struct AttemptJob {
+    pub(crate) ownership: Ownership,
+    pub(crate) task: Arc<StoredTask>,
+    pub(crate) stop: AbortRegistration,
+    /// The sequence number of the write that has both the task and the beginning of its attempt.
+    /// Without one, the task is durable, and must still be [admitted](TaskTable::admit).
+    pub(crate) begun_in: Option<u64>,
 }
 
 /// What becomes of a task that has a slot.
@@ -123,10 +132,21 @@ impl ShardTasks {
     }
 
     fn start(&mut self, task: Arc<StoredTask>) -> Job {
-        let (abort, registration) = AbortHandle::new_pair();
+        let (abort, stop) = AbortHandle::new_pair();
         self.taken
             .insert(task.summary.position, Taken::Assigned(abort));
-        Job::Attempt(self.ownership, task, registration)
+
+        Job::Attempt(AttemptJob {
+            ownership: self.ownership,
+            task,
+            stop,
+            begun_in: None,
+        })
+    }
+
+    /// Returns whether the task at `position` can be given a slot.
+    fn can_start(&self, position: Position) -> bool {
+        self.is_active && !self.taken.contains_key(&position)
     }
 
     fn interrupt(&self, effects: &mut Effects) {
@@ -222,6 +242,12 @@ impl KindQueue {
             .iter()
             .take_while(move |(turn, _)| turn.at <= now)
             .map(|(_, key)| key)
+    }
+
+    /// Returns whether a new task that is due can take a slot without a permit or a turn.
+    fn has_spare_slot(&self, max_running: usize, now: u64) -> bool {
+        let has_waiting = self.ready_keys(now).next().is_some();
+        self.slots < max_running && !has_waiting && !self.kind.is_limited()
     }
 
     fn add_waiting(&mut self, shard: u32, task: TaskKey<'_>, count: usize, now: u64) {
@@ -507,6 +533,48 @@ impl TaskTable {
         queue.is_none_or(|queue| queue.keys.len() < max_keys || queue.keys.contains_key(task.key))
     }
 
+    /// Takes a slot for a `task` that is not durable yet, if it need not wait. Returns whether it
+    /// has. The caller must then pass the task to [`begin_new`](Self::begin_new).
+    pub(crate) fn try_take_slot(
+        &mut self,
+        ownership: Ownership,
+        task: TaskKey<'_>,
+        now: u64,
+    ) -> bool {
+        let shard = self.shard(ownership);
+        if task.position.due > now || !shard.is_some_and(|shard| shard.can_start(task.position)) {
+            return false;
+        }
+
+        match self.kinds.get_mut(task.kind) {
+            Some(queue) if queue.has_spare_slot(self.max_running, now) => {
+                queue.slots += 1;
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Admits an attempt of `task`, whose beginning the write `sequence` stores with the task.
+    pub(crate) fn begin_new(&mut self, ownership: Ownership, task: Arc<StoredTask>, sequence: u64) {
+        let shard = self.shard(ownership);
+        let shard = shard.expect("only a task of an open shard gets a slot");
+
+        let (abort, stop) = AbortHandle::new_pair();
+        shard
+            .taken
+            .insert(task.summary.position, Taken::Begun(abort));
+        shard.unfinished += 1;
+
+        self.jobs.push(Job::Attempt(AttemptJob {
+            ownership,
+            task,
+            stop,
+            begun_in: Some(sequence),
+        }));
+        self.needs_runner = true;
+    }
+
     /// Notes a task that has become durable.
     pub(crate) fn on_stored(&mut self, shard: u32, task: Arc<StoredTask>, now: u64) {
         let key = task.summary.queue_key();
@@ -516,14 +584,13 @@ impl TaskTable {
         let Some(queue) = self.kinds.get_mut(key.kind) else {
             return;
         };
-        if !tasks.is_active || tasks.taken.contains_key(&key.position) {
+        if !tasks.can_start(key.position) {
             return;
         }
         self.needs_runner = true;
 
         let is_due = key.position.due <= now;
-        let is_next = queue.slots < self.max_running && queue.ready_keys(now).next().is_none();
-        if is_due && is_next && !queue.kind.is_limited() {
+        if is_due && queue.has_spare_slot(self.max_running, now) {
             queue.slots += 1;
             self.jobs.push(tasks.start(task));
         } else {
@@ -715,8 +782,7 @@ impl TaskTable {
 
         let shard = self.shards.get_mut(&read.ownership.shard);
         if let Some(shard) = shard.filter(|shard| shard.ownership == read.ownership) {
-            let is_free = |task: &StoredTask| !shard.taken.contains_key(&task.summary.position);
-            tasks.retain(|task| shard.is_active && is_free(task));
+            tasks.retain(|task| shard.can_start(task.summary.position));
             let rest = rest.filter(|_| shard.is_active);
 
             let is_due = |task: &StoredTask| task.summary.position.due <= now;

@@ -31,7 +31,7 @@ use crate::durable::store::Page;
 use crate::durable::store::records::{Position, decode, successor};
 use crate::durable::store::task_records::{StoredTask, TaskKey, TaskSummary};
 use crate::durable::task::retries::Setback;
-use crate::durable::task::table::{Job, LaneRead};
+use crate::durable::task::table::{AttemptJob, Job, LaneRead};
 use crate::durable::wire::{AttemptEnd, DEFAULT_TIMEOUT, Refusal, Request, Sequel, TARGET};
 use crate::host::Retry;
 
@@ -150,9 +150,7 @@ impl TaskRunner {
                 Job::Recover(ownership) => system.spawn_task(runner.recover(shard(ownership))),
                 Job::Discover(ownership) => system.spawn_task(runner.discover(shard(ownership))),
                 Job::Read(read) => system.spawn_task(runner.read_lane(shard(read.ownership), read)),
-                Job::Attempt(ownership, task, stop) => {
-                    system.spawn_task(runner.attempt(shard(ownership), task, stop))
-                }
+                Job::Attempt(job) => system.spawn_task(runner.attempt(shard(job.ownership), job)),
             };
         }
 
@@ -300,13 +298,9 @@ impl TaskRunner {
 
 // Attempts.
 impl TaskRunner {
-    /// Makes one attempt of `task`, which has a slot, and has its entity store the end.
-    async fn attempt(
-        self: Arc<Self>,
-        shard: OwnedShard,
-        task: Arc<StoredTask>,
-        stop: AbortRegistration,
-    ) {
+    /// Makes one attempt of the task of `job`, and has its entity store the end.
+    async fn attempt(self: Arc<Self>, shard: OwnedShard, job: AttemptJob) {
+        let task = job.task;
         let summary = &task.summary;
         let kind = self.kind(&summary.kind);
         let kind = kind.expect("only known kinds get a slot");
@@ -317,9 +311,11 @@ impl TaskRunner {
 
         let now = self.engine.now();
         let ownership = shard.ownership;
-        let beginning = self.engine.update(|engine| match turn {
-            None | Some(Ok(_)) => engine.begin_attempt(now, ownership, summary),
-            Some(Err(_)) => engine.postpone_attempt(ownership, summary),
+        let beginning = job.begun_in.map(Beginning::AfterWrite).or_else(|| {
+            self.engine.update(|engine| match turn {
+                None | Some(Ok(_)) => engine.begin_attempt(now, ownership, summary),
+                Some(Err(_)) => engine.postpone_attempt(ownership, summary),
+            })
         });
 
         let progress = self.engine.earlier_progress(summary);
@@ -337,7 +333,7 @@ impl TaskRunner {
                     span: &span,
                     has_started: AtomicBool::new(false),
                 };
-                let result = self.call_until_stopped(&attempt, sequence, stop).await;
+                let result = self.call_until_stopped(&attempt, sequence, job.stop).await;
                 (result, span)
             }
         };

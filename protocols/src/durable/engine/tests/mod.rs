@@ -292,7 +292,7 @@ impl Run {
                 }
             }
 
-            if self.runnable().is_empty() {
+            if self.runnable().is_empty() && self.in_flight.is_empty() {
                 match self.sleeping.values().min() {
                     Some(&Sleep::Until(time)) => self.time = time,
                     _ => return,
@@ -336,6 +336,7 @@ fn engine_matches_the_model_and_asks_for_all_work_under_random_faults() {
         "cancelled attempt",
         "denied attempt",
         "inherited attempt",
+        "attempt begun with its task",
         "full dispatcher",
     ];
     coverage.require(cases.map(|case| (case, 1)));

@@ -86,6 +86,10 @@ impl Model {
         Ok(())
     }
 
+    pub(super) fn has_write(&self, shard: u32, sequence: u64) -> bool {
+        self.shards[shard as usize].stored.sequence >= sequence
+    }
+
     pub(super) fn read(&self, shard: u32, keys: Range<Vec<u8>>, limit: usize) -> Page {
         let stored = &self.shards[shard as usize].stored;
         let records = stored.records.range(keys.start..);

@@ -23,7 +23,7 @@ use crate::durable::store::records::{Position, ShardKey, StoredCursor, decode};
 use crate::durable::store::task_records::{StoredTask, TaskKey};
 use crate::durable::store::{Owner, Page, Rejection, ShardWrite};
 use crate::durable::task::retries::Setback;
-use crate::durable::task::table::{Job, LaneRead};
+use crate::durable::task::table::{AttemptJob, Job, LaneRead};
 use crate::durable::wire::{Permit, Receipt, Refusal, Sequel};
 
 pub(super) const ALL: [Wakeup; 15] = [
@@ -82,6 +82,13 @@ pub(super) enum Io {
     Recovery(Ownership, Page),
     /// A task that has a slot, and has not begun.
     Slot(Ownership, Arc<StoredTask>, AbortHandle),
+    /// An attempt that waits for the write with its task.
+    Begun {
+        ownership: Ownership,
+        task: Arc<StoredTask>,
+        stop: AbortHandle,
+        sequence: u64,
+    },
     Discovery(Ownership, Page),
     Lane(LaneRead, Page),
     /// The delay after a failed read of a lane.
@@ -243,11 +250,33 @@ impl Run {
                     let page = self.model.read(read.ownership.shard, keys, 2 * read.slots);
                     Io::Lane(read, page)
                 }
-                Job::Attempt(ownership, task, stop) => Io::Slot(ownership, task, stop.handle()),
+                Job::Attempt(job) => self.take_attempt(job),
             };
             self.in_flight.push(io);
         }
         Polled::then_sleep(has_work, polled.wake_at)
+    }
+
+    fn take_attempt(&mut self, job: AttemptJob) -> Io {
+        let AttemptJob {
+            ownership, task, ..
+        } = job;
+        let stop = job.stop.handle();
+        let Some(sequence) = job.begun_in else {
+            return Io::Slot(ownership, task, stop);
+        };
+
+        self.coverage.add("attempt begun with its task", 1);
+        assert!(
+            stop.is_aborted() || self.exists(ownership, &task.summary.attempt_key()),
+            "no attempt is overlooked"
+        );
+        Io::Begun {
+            ownership,
+            task,
+            stop,
+            sequence,
+        }
     }
 
     fn begin_attempt(&mut self, ownership: Ownership, task: Arc<StoredTask>, stop: AbortHandle) {
@@ -271,6 +300,34 @@ impl Run {
         self.coverage.add("inherited attempt", u64::from(was_begun));
         self.check_attempt(ownership, &task);
 
+        self.in_flight.push(Io::Attempt {
+            ownership,
+            task,
+            stop,
+        });
+    }
+
+    /// Lets an attempt run if the write `sequence` is stored.
+    fn continue_attempt(
+        &mut self,
+        ownership: Ownership,
+        task: Arc<StoredTask>,
+        stop: AbortHandle,
+        sequence: u64,
+    ) {
+        if stop.is_aborted() {
+            return self.end_attempt(ownership, task, &stop);
+        }
+        if !self.model.has_write(ownership.shard, sequence) {
+            return self.in_flight.push(Io::Begun {
+                ownership,
+                task,
+                stop,
+                sequence,
+            });
+        }
+
+        self.check_attempt(ownership, &task);
         self.in_flight.push(Io::Attempt {
             ownership,
             task,
@@ -365,6 +422,14 @@ impl Run {
                 self.update(|engine, _| engine.on_attempts_recovered(ownership, begun));
             }
             Io::Slot(ownership, task, stop) => self.begin_attempt(ownership, task, stop),
+            Io::Begun {
+                ownership,
+                task,
+                stop,
+                sequence,
+            } => {
+                self.continue_attempt(ownership, task, stop, sequence);
+            }
             Io::Discovery(ownership, page) => {
                 for (key, _) in &page.records {
                     let task = TaskKey::decode(key).expect("the key is valid");
