@@ -213,9 +213,11 @@ impl ShardTable {
     /// Replaces a claimed shard by its loaded form, and opens it.
     pub(crate) fn open(&mut self, mut shard: Shard) -> Result<(), Refusal> {
         let claimed = self.owned_mut(shard.ownership)?;
+        let can_expire = shard.can_expire();
         shard.is_open = true;
         *claimed = shard;
 
+        self.needs_expiry |= can_expire;
         self.has_admission_changed = true;
         Ok(())
     }
