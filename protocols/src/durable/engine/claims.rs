@@ -137,6 +137,8 @@ impl Engine {
         for &shard in &shards {
             self.queues.remove_shard(shard);
             self.projections.remove_shard(shard, &mut self.effects);
+            // Its round no longer counts against the limit of the retries.
+            self.wake_projectors(shard);
         }
     }
 }
