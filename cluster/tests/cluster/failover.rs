@@ -15,7 +15,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::shop::{Counters, add, counters, number, simulation};
 
-const KEYS: u32 = 30;
+/// Enough that each of the five nodes has some. With 30, one seed in 800 would leave a node empty.
+const KEYS: u32 = 100;
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
