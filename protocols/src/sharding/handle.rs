@@ -139,7 +139,8 @@ impl Sharding {
         self.routing.assigned_epochs(actor_type)
     }
 
-    /// Returns the epoch of each shard that this node is asked to give up.
+    /// Returns the epoch of each shard that this node is asked to give up. That includes one that
+    /// it has released, until the next owner is known.
     pub(crate) fn moving_epochs(&self, actor_type: &str) -> Vec<Option<u64>> {
         self.routing.moving_epochs(actor_type)
     }

@@ -231,7 +231,12 @@ impl RoutingTable {
 
     pub(super) fn moving_epochs(&self, actor_type: &str) -> Vec<Option<u64>> {
         let region = self.region.lock();
-        let epoch = |shard| self.moving_epoch(&region, actor_type, shard);
+        let epoch = |shard| {
+            let epoch = self.local_epoch(&region, actor_type, shard)?;
+            let is_leaving =
+                region.is_moving(actor_type, shard) || region.has_released(actor_type, shard);
+            is_leaving.then_some(epoch)
+        };
         (0..self.config.values().shard_count).map(epoch).collect()
     }
 

@@ -42,6 +42,28 @@ fn deployment_lets_attempts_finish_while_their_entities_answer() {
 }
 
 #[test]
+fn rebalancing_lets_attempts_finish() {
+    run(3, 1, async |rig| {
+        rig.sim.inject(Stop(2));
+        sleep(30 * SECOND).await;
+        join_all((0..30).map(|key| rig.act(key, [(key, RunOnce(10))]))).await;
+        sleep(SECOND).await;
+
+        // The node that returns takes a third of the shards.
+        rig.sim.heal(&Stop(2));
+        rig.sim.settle().await;
+
+        for key in 0..30 {
+            assert_eq!(
+                rig.outcomes(key).await,
+                [(key.to_string(), Ok("ok".into()))]
+            );
+            assert_eq!(rig.attempts(&key.to_string()), 1);
+        }
+    });
+}
+
+#[test]
 fn one_attempt_means_at_most_once_and_waiting_tasks_keep_theirs() {
     for (fault, error) in [(Crash(0), "was lost"), (Stop(0), "has interrupted")] {
         run(1, 1, async |rig| {

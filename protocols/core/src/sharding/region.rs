@@ -151,6 +151,15 @@ impl<N: Clone + Ord> ShardRegion<N> {
             && self.unreleased_epoch(actor_type, shard).is_some()
     }
 
+    /// Returns `true` if this node has released `shard`, but is still its
+    /// [last owner](Self::last_owner).
+    #[must_use]
+    pub fn has_released(&self, actor_type: &str, shard: u32) -> bool {
+        self.last_owner(actor_type, shard).is_some_and(|owner| {
+            owner.node == self.local_id && self.renewal.has_released(actor_type, shard, owner.epoch)
+        })
+    }
+
     /// Returns the [live nodes](LeaseGrant::live_nodes) of the latest grant that changed owners.
     #[must_use]
     pub fn live_nodes(&self) -> &[(N, bool)] {
