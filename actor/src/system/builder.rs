@@ -115,7 +115,8 @@ impl SystemBuilder {
     /// before Kubernetes kills the process after 30 s.
     ///
     /// So that a step that hangs leaves time for the later ones, the `Announce` hooks are canceled
-    /// after 60% of `timeout` and the `Drain` hooks after 80%, and the actors are killed after 90%.
+    /// after 90% of `timeout`. Of the time that they leave, the `Drain` hooks can use 80%, and the
+    /// actors are killed after 90%.
     pub fn shutdown_timeout(mut self, timeout: Duration) -> Self {
         self.limits.shutdown_timeout = timeout;
         self

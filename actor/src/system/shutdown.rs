@@ -18,9 +18,9 @@ use crate::shutdown_hooks::{
 use crate::time::saturating_instant_add;
 use crate::watch_channel;
 
-/// The times at which the steps of a shutdown are cut short. Each leaves time for the later ones.
+/// The times at which the steps after the `Announce` hooks are cut short. Each leaves time for the
+/// later ones.
 struct Deadlines {
-    announce_hooks: Instant,
     drain_hooks: Instant,
     graceful_stop: Instant,
     kill: Instant,
@@ -28,18 +28,18 @@ struct Deadlines {
 }
 
 impl Deadlines {
-    fn new(timeout: Duration) -> Self {
-        let start = Instant::now();
-        let after_percent = |percent| saturating_instant_add(start, timeout / 100 * percent);
-
+    fn new(time_left: Duration) -> Self {
         Self {
-            announce_hooks: after_percent(60),
-            drain_hooks: after_percent(80),
-            graceful_stop: after_percent(90),
-            kill: after_percent(95),
-            close_hooks: after_percent(100),
+            drain_hooks: after_percent(time_left, 80),
+            graceful_stop: after_percent(time_left, 90),
+            kill: after_percent(time_left, 95),
+            close_hooks: after_percent(time_left, 100),
         }
     }
+}
+
+fn after_percent(duration: Duration, percent: u32) -> Instant {
+    saturating_instant_add(Instant::now(), duration / 100 * percent)
 }
 
 /// Drops the hooks that have not run if the runtime drops the shutdown task. They often hold the
@@ -218,16 +218,21 @@ impl System {
 
     async fn run_shutdown(&self) -> Result<(), ShutdownError> {
         let environment = self.environment();
-        let deadlines = Deadlines::new(environment.limits.shutdown_timeout);
+        let timeout = environment.limits.shutdown_timeout;
+        let started_at = Instant::now();
         let mut error = ShutdownError::default();
 
-        for (phase, deadline) in [
-            (ShutdownPhase::Announce, deadlines.announce_hooks),
-            (ShutdownPhase::Drain, deadlines.drain_hooks),
-        ] {
-            let failed = self.run_phase(phase, deadline).await;
-            error.failed_hooks.extend(failed);
-        }
+        // This phase is usually short, but may have to wait for work that must not be repeated.
+        let failed = self
+            .run_phase(ShutdownPhase::Announce, after_percent(timeout, 90))
+            .await;
+        error.failed_hooks.extend(failed);
+
+        let deadlines = Deadlines::new(timeout.saturating_sub(started_at.elapsed()));
+        let failed = self
+            .run_phase(ShutdownPhase::Drain, deadlines.drain_hooks)
+            .await;
+        error.failed_hooks.extend(failed);
 
         AnyActor::stop(Arc::clone(self.root()) as _);
         let stopped = timeout_at(deadlines.graceful_stop, self.terminated()).await;

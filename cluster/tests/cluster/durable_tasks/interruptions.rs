@@ -12,7 +12,7 @@ fn deployment_lets_attempts_finish_while_their_entities_answer() {
     for nodes in [1, 3] {
         run(nodes, 1, async |rig| {
             // More than can run at once, so some wait for another node.
-            join_all((0..30).map(|key| rig.act(key, [(key, RunOnce(10))]))).await;
+            join_all((0..30).map(|key| rig.act(key, [(key, RunOnce(20))]))).await;
             sleep(SECOND).await;
 
             let read = async {
@@ -28,6 +28,8 @@ fn deployment_lets_attempts_finish_while_their_entities_answer() {
                 }
             };
             tokio::join!(biased; rig.deploy(), read);
+            // The tasks that have waited take longer than `settle` allows.
+            sleep(30 * SECOND).await;
             rig.sim.settle().await;
 
             for key in 0..30 {
@@ -46,7 +48,7 @@ fn rebalancing_lets_attempts_finish() {
     run(3, 1, async |rig| {
         rig.sim.inject(Stop(2));
         sleep(30 * SECOND).await;
-        join_all((0..30).map(|key| rig.act(key, [(key, RunOnce(10))]))).await;
+        join_all((0..30).map(|key| rig.act(key, [(key, RunOnce(20))]))).await;
         sleep(SECOND).await;
 
         // The node that returns takes a third of the shards.

@@ -43,11 +43,11 @@ struct Drain {
 impl TaskGate {
     /// Creates the gate, for whose drains a shutdown then waits.
     pub(crate) fn new(engine: &Arc<SharedEngine>) -> Arc<Self> {
-        // The shards must have moved when 60% of the shutdown's time has passed.
+        // The shards must have moved when 90% of the shutdown's time has passed.
         let system = &engine.node.system;
         let gate = Arc::new(Self {
             engine: Arc::clone(engine),
-            grace: system.shutdown_timeout() / 2,
+            grace: system.shutdown_timeout() / 5 * 4,
             store_grace: system.shutdown_timeout() / 25,
             is_stopping: AtomicBool::new(false),
             stop_requested: Notify::new(),
