@@ -23,11 +23,12 @@ CREATE TABLE IF NOT EXISTS greenroom_writers (
 );
 
 -- One row for each recent transaction, with one element in each array for each of its shards. The
--- rows are short-lived, so they are not worth compressing.
+-- rows are short-lived, so they are not worth compressing. With the highest `toast_tuple_target`,
+-- 8160, PostgreSQL 15 refuses some rows of just that size as too big.
 CREATE TABLE IF NOT EXISTS greenroom_writes (
     writer bigint, number bigint, entity_types bytea[], shards integer[], sequences bigint[],
     replaces_tails boolean[], appends bytea[], PRIMARY KEY (writer, number)
-) WITH (toast_tuple_target = 8160);
+) WITH (toast_tuple_target = 8000);
 ALTER TABLE greenroom_writes ALTER appends SET STORAGE EXTERNAL;
 
 -- What `greenroom_writes` adds to the sequence number and to the tail of each shard.
@@ -207,12 +208,9 @@ DECLARE
     unmerged_shards integer[];
     unmerged_sequences bigint[];
     unmerged_appends bytea[];
-    place integer;
-    scan record;
+    scan_count integer := cardinality(scan_shards);
+    first_unread integer := 1;
     stored record;
-    next_key bytea;
-    page_length bigint;
-    has_more boolean;
     size bigint := 0;
 BEGIN
     IF current_setting('lock_timeout') = '0' THEN
@@ -252,40 +250,53 @@ BEGIN
                 WHERE writer = process.id AND entity_type = type_name OFFSET 0
             ) unmerged;
     END IF;
-    FOR scan IN
-        SELECT *, (
-            SELECT sequence FROM greenroom_shards WHERE entity_type = type_name AND shard = it.shard
-        ) FROM unnest(scan_shards, lows, highs, limits, skips) AS it(shard, low, high, most, skip)
+    -- Otherwise, the caller knows the sequence numbers itself, and no page has a tail.
+    IF cardinality(tail_shards) > 0 OR is_standby OR write_count < acknowledged THEN
+        SELECT array_agg(coalesce(unmerged_sequences[place], (
+                SELECT sequence FROM greenroom_shards
+                WHERE entity_type = type_name AND shard = it.shard
+            ), 0) ORDER BY number),
+            array_agg(coalesce(unmerged_appends[place], '') ORDER BY number)
+            INTO page_sequences, page_appends
+            FROM unnest(scan_shards) WITH ORDINALITY AS it(shard, number),
+                array_position(unmerged_shards, it.shard) AS place;
+    ELSE
+        page_sequences := array_fill(0::bigint, ARRAY[scan_count]);
+        page_appends := array_fill(''::bytea, ARRAY[scan_count]);
+    END IF;
+    page_lengths := array_fill(0::bigint, ARRAY[scan_count]);
+    page_has_more := array_fill(false, ARRAY[scan_count]);
+    -- One query serves all scans, because starting one costs more than its index lookup. Its rows
+    -- come in the order of the scans, since the lateral `LIMIT` allows only a nested loop.
+    <<queries>>
     LOOP
-        page_length := 0;
-        has_more := size >= max_size;
-        next_key := scan.low;
-        <<ranges>>
-        WHILE NOT has_more LOOP
-            FOR stored IN
+        FOR stored IN
+            SELECT scan, key, value FROM generate_series(first_unread, scan_count) scan, LATERAL (
                 SELECT key, value FROM greenroom_records
-                WHERE entity_type = type_name AND shard = scan.shard
-                    AND key >= next_key AND key < scan.high
-                ORDER BY key LIMIT scan.most - page_length + 1
-            LOOP
-                has_more := page_length = scan.most OR size >= max_size;
-                EXIT ranges WHEN has_more;
-                found_keys := array_append(found_keys, stored.key);
-                found_values := array_append(found_values, stored.value);
-                page_length := page_length + 1;
-                size := size + length(stored.key) + length(stored.value);
-                IF stored.key = scan.skip AND stored.value > stored.key THEN
-                    next_key := stored.value;
-                    CONTINUE ranges;
-                END IF;
-            END LOOP;
-            EXIT;
+                WHERE entity_type = type_name AND shard = scan_shards[scan]
+                    AND key >= lows[scan] AND key < highs[scan]
+                ORDER BY key LIMIT limits[scan] + 1
+            ) page
+        LOOP
+            IF size >= max_size THEN
+                page_has_more[stored.scan:scan_count] :=
+                    array_fill(true, ARRAY[scan_count - stored.scan + 1]);
+                EXIT;
+            END IF;
+            IF page_lengths[stored.scan] = limits[stored.scan] THEN
+                page_has_more[stored.scan] := true;
+                CONTINUE;
+            END IF;
+            found_keys := array_append(found_keys, stored.key);
+            found_values := array_append(found_values, stored.value);
+            page_lengths[stored.scan] := page_lengths[stored.scan] + 1;
+            size := size + length(stored.key) + length(stored.value);
+            IF stored.key = skips[stored.scan] AND stored.value > stored.key THEN
+                first_unread := stored.scan;
+                lows[first_unread] := stored.value;
+                CONTINUE queries;
+            END IF;
         END LOOP;
-        place := array_position(unmerged_shards, scan.shard);
-        page_sequences :=
-            array_append(page_sequences, coalesce(unmerged_sequences[place], scan.sequence, 0));
-        page_appends := array_append(page_appends, coalesce(unmerged_appends[place], ''));
-        page_lengths := array_append(page_lengths, page_length);
-        page_has_more := array_append(page_has_more, has_more);
+        EXIT;
     END LOOP;
 END $$;
