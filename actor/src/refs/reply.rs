@@ -71,7 +71,8 @@ impl<R> Reply<R> {
     }
 
     /// Returns whether the caller is still waiting. A long computation can check this to stop
-    /// early. A caller on another node counts as waiting until that node is lost.
+    /// early. A caller on another node counts as waiting until its ask times out or that node is
+    /// lost.
     #[must_use]
     pub fn is_awaited(&self) -> bool {
         self.0.as_ref().is_some_and(|slot| slot.is_open())

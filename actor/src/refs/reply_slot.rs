@@ -25,6 +25,12 @@ pub(crate) trait ReplySink<R>: Send {
     /// Returns whether a caller may still be waiting for the forwarded result.
     fn is_awaited(&self) -> bool;
 
+    /// Returns whether the caller's timeout has passed by this node's clock. A result is forwarded
+    /// all the same, so that the caller's node can forget the ask.
+    fn has_expired(&self) -> bool {
+        false
+    }
+
     /// Returns a future that completes when the caller is known to have stopped waiting.
     fn closed(&self) -> BoxFuture<'static, ()>;
 }
@@ -182,7 +188,8 @@ impl<R> ReplySlot<R> {
     /// Returns whether a reply would still be accepted.
     pub(crate) fn is_open(&self) -> bool {
         let state = self.state.lock();
-        matches!(state.phase, Phase::Waiting) && state.is_awaited()
+        let has_expired = state.sink.as_ref().is_some_and(|sink| sink.has_expired());
+        matches!(state.phase, Phase::Waiting) && state.is_awaited() && !has_expired
     }
 
     /// Returns a future that completes when the caller stops waiting. An earlier one completes now.

@@ -109,6 +109,10 @@ impl<R: Message> ReplySink<R> for RemoteReply {
         self.is_peer_alive()
     }
 
+    fn has_expired(&self) -> bool {
+        self.expires_at.is_some_and(|at| at <= Instant::now())
+    }
+
     fn closed(&self) -> BoxFuture<'static, ()> {
         let association = Arc::clone(&self.association);
         let loss_count = self.loss_count;
