@@ -500,7 +500,11 @@ impl Cluster {
         let store = monitor::entity_store(self.0.config.monitor.as_ref(), store);
         let store = self.backend().check_health_of(store);
 
-        let runtime = EntityRuntime::new(self.system(), &self.services().await?.sharding, store);
+        let sharding = self.services().await?.sharding;
+        let budget = self.0.config.memory_budget();
+        let runtime = EntityRuntime::with_memory_budget(self.system(), &sharding, store, budget);
+        self.registry()
+            .inspect(|inspector| inspector.statistics("entities", &runtime));
         self.registry().health.writes.watch(&runtime);
         self.0.release_check.attach(&runtime);
         #[cfg(feature = "testkit")]

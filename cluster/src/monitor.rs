@@ -378,6 +378,10 @@ impl EntityStore for MonitoredEntityStore {
         self.0.max_concurrent_writes()
     }
 
+    fn buffer_size(&self) -> usize {
+        self.0.buffer_size()
+    }
+
     fn can_pipeline(&self) -> bool {
         self.0.can_pipeline()
     }

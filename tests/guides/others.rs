@@ -57,6 +57,9 @@ mod protocols_lock {}
 #[doc = include_str!("../../docs/protocols/membership.md")]
 mod protocols_membership {}
 
+#[doc = include_str!("../../docs/protocols/overload.md")]
+mod protocols_overload {}
+
 #[doc = include_str!("../../docs/protocols/paxos.md")]
 mod protocols_paxos {}
 

@@ -104,6 +104,8 @@ const DURABLE_LAYERS: &[&str] = &[
     "sagas",
     "partitions",
     "capability",
+    "memory",
+    "admission",
     "shard",
     "reshard",
     "effects",

@@ -117,6 +117,10 @@ impl EntityStore for CheckedStore {
         self.store.max_concurrent_writes()
     }
 
+    fn buffer_size(&self) -> usize {
+        self.store.buffer_size()
+    }
+
     fn can_pipeline(&self) -> bool {
         self.store.can_pipeline()
     }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Deserializer};
 use super::disk::Size;
 use super::etcd::{self, Endpoints, Password};
 use super::expected_voters::CountOrNames;
+use super::memory;
 use super::postgres::{self, DatabaseList};
 use super::settings::Config;
 
@@ -90,6 +91,9 @@ document! {
         reserve: Size => disk.reserve = |Size(bytes)| Ok(bytes),
         verify_rate: Size => disk.verify_rate = Size::above_zero,
         verify_interval: HumanDuration => disk.verify_interval = duration,
+    }
+    memory: MemorySection {
+        budget: Size => memory.budget = memory::budget,
     }
     tls: TlsSection {
         certificate: String => tls.certificate = path,

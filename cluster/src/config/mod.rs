@@ -13,6 +13,7 @@ mod etcd;
 mod expected_voters;
 mod health;
 mod kubernetes;
+mod memory;
 mod postgres;
 mod settings;
 mod sources;

@@ -16,6 +16,7 @@ use super::etcd::EtcdConfig;
 use super::expected_voters::ExpectedVoters;
 use super::health::HealthConfig;
 use super::kubernetes::KubernetesConfig;
+use super::memory::MemoryConfig;
 use super::postgres::PostgresConfig;
 use super::sources::Origins;
 use crate::error::ClusterError;
@@ -44,6 +45,7 @@ pub(crate) struct Config {
     pub(crate) advertise: Option<String>,
     pub(crate) data_dir: PathBuf,
     pub(crate) disk: DiskConfig,
+    pub(crate) memory: MemoryConfig,
     pub(crate) insecure: bool,
     pub(crate) tls: TlsConfig,
     pub(crate) etcd: EtcdConfig,
@@ -85,6 +87,7 @@ impl Default for Config {
             advertise: None,
             data_dir: "greenroom-data".into(),
             disk: DiskConfig::default(),
+            memory: MemoryConfig::default(),
             insecure: false,
             tls: TlsConfig::default(),
             etcd: EtcdConfig::default(),
@@ -103,6 +106,15 @@ impl Default for Config {
 }
 
 impl Config {
+    /// Returns `memory.budget` in bytes.
+    pub(crate) fn memory_budget(&self) -> usize {
+        #[cfg(feature = "testkit")]
+        if self.monitor.is_some() {
+            return self.memory.without_container().budget();
+        }
+        self.memory.budget()
+    }
+
     /// Returns whether `postgres.url` or `postgres.databases` is set.
     pub(crate) fn uses_postgres(&self) -> bool {
         self.postgres.is_enabled()

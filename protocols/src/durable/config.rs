@@ -47,7 +47,7 @@ impl Default for DurableConfig {
         let delays = Duration::from_millis(150)..=Duration::from_secs(60);
         Self {
             passivate_after: Duration::from_secs(120),
-            max_active: 100_000,
+            max_active: 4_096,
             mailbox_capacity: 1_024,
             snapshot_interval: 100,
             event_retention: None,
@@ -77,7 +77,11 @@ impl DurableConfig {
         self
     }
 
-    /// Sets the most entities in memory. Default: 100,000.
+    /// Sets the most entities that have an actor. The others stay in memory as their encoded
+    /// states, as far as the node's memory budget allows, and the part of them that is not stored
+    /// is created again for their next command. A small budget lowers this limit. Default: 4,096.
+    ///
+    /// See `docs/protocols/overload.md#memory`.
     pub const fn max_active(mut self, count: usize) -> Self {
         self.max_active = count;
         self
@@ -114,8 +118,8 @@ impl DurableConfig {
         self
     }
 
-    /// Sets the most stored request IDs of which the active entities keep a hash, at about 8 bytes
-    /// each. With those, a new ID needs no lookup in the store. Default: 10,000,000.
+    /// Sets the most stored request IDs of which the entities in memory keep a hash, at about 8
+    /// bytes each. With those, a new ID needs no lookup in the store. Default: 10,000,000.
     pub const fn max_cached_request_ids(mut self, count: usize) -> Self {
         self.max_cached_request_ids = count;
         self

@@ -15,7 +15,7 @@ pub(crate) enum Wakeup {
     Writer(usize),
     /// The loader, to claim shards.
     Claims(usize),
-    /// The loader, to read records.
+    /// The reader.
     Reads(usize),
     Timers(usize),
     /// The projectors of all projections.

@@ -1,10 +1,15 @@
 //! [`CommandError`]: why a command has no reply.
 
+use std::time::Duration;
+
 use greenroom::Outcome;
 use greenroom::codec::CodecError;
 use thiserror::Error;
 
 use super::wire::Refusal;
+
+/// When to retry after an entity has refused a command. It cannot know when it will have room.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// An error from a command to a durable entity.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -16,9 +21,17 @@ pub enum CommandError {
     /// The entity has handled another command with the same request ID. This one had no effect.
     #[error("the request ID was already used for a command with other arguments")]
     Conflict,
-    /// The entity has too many requests or undelivered messages. The command had no effect.
-    #[error("the entity is overloaded: {0}")]
-    Overloaded(String),
+    /// The command could not have finished in time, or there is no room for it or for what it
+    /// starts. It had no effect.
+    ///
+    /// See `docs/protocols/overload.md`.
+    #[error("the entity is overloaded: {reason}; retry after {retry_after:.1?}")]
+    Overloaded {
+        /// Which limit was reached.
+        reason: String,
+        /// The time to wait before repeating the call.
+        retry_after: Duration,
+    },
     /// The handler failed or panicked, a change was invalid, or the entity cannot be loaded.
     /// Nothing was stored, but the handler may have had other effects.
     #[error("the command failed: {0}")]
@@ -40,7 +53,7 @@ impl CommandError {
     #[must_use]
     pub const fn outcome(&self) -> Outcome {
         match self {
-            Self::Invalid(_) | Self::Conflict | Self::Overloaded(_) | Self::Unavailable(_) => {
+            Self::Invalid(_) | Self::Conflict | Self::Overloaded { .. } | Self::Unavailable(_) => {
                 Outcome::Refused
             }
             Self::Failed(_) | Self::Unknown(_) | Self::Response(_) => Outcome::Unknown,
@@ -52,7 +65,10 @@ impl From<Refusal> for CommandError {
     fn from(refusal: Refusal) -> Self {
         match refusal {
             Refusal::Unavailable(text) => Self::Unavailable(text),
-            Refusal::Overloaded(text) | Refusal::Backlogged(_, text) => Self::Overloaded(text),
+            Refusal::Overloaded(reason) | Refusal::Backlogged(_, reason) => Self::Overloaded {
+                reason,
+                retry_after: RETRY_AFTER,
+            },
             Refusal::Failed(text) => Self::Failed(text),
             Refusal::Conflict => Self::Conflict,
             Refusal::Outdated(_) => Self::Unavailable(refusal.text().to_owned()),

@@ -3,6 +3,7 @@
 //! `greenroom::durable` re-exports the stable items, and has an overview and an example. The guide
 //! is `docs/protocols/durable.md` in the repository.
 
+mod admission;
 mod attempt;
 mod capability;
 mod client;
@@ -15,6 +16,7 @@ mod entity;
 mod error;
 mod handle;
 mod invariant;
+mod memory;
 mod partitions;
 mod projection;
 mod reshard;

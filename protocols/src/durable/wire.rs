@@ -43,6 +43,8 @@ pub(crate) enum Request {
     Repair(Box<Repair>, Response<()>),
     /// Is answered with whether the task is pending.
     ControlTask(Box<TaskRequest>, Response<bool>),
+    /// Is answered once the store has caught up with the earlier requests to the node.
+    Probe(Response<()>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -403,6 +405,10 @@ pub(crate) fn shorten(mut text: String) -> String {
 
 pub(crate) fn not_owned() -> Refusal {
     Refusal::Unavailable("the entity's node has lost its shard".to_owned())
+}
+
+pub(crate) fn caller_left() -> Refusal {
+    Refusal::Unavailable("the call has timed out before its handler could start".to_owned())
 }
 
 impl Refusal {

@@ -69,6 +69,7 @@ pub use greenroom_protocols_core::raft::{
 };
 pub use handle::{ReplicatedLog, ReplicatedLogExt};
 pub use heartbeats::SharedHeartbeats;
+pub(crate) use journal::MAX_RESIDENT_BYTES;
 pub use journal::{has_replica, has_stored_replica};
 pub use kv::{KeyValue, KvActor, KvActorCalls, KvActorMsg, KvCommand, VersionConflict, Versioned};
 pub use leader_lease::{LeaderInfo, LeaderLease, Leadership};

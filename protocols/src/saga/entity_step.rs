@@ -272,7 +272,7 @@ async fn send(
 ) -> Result<StepOutcome, StepError> {
     loop {
         match timeout(limit, call.clone().send(action)).await {
-            Ok(Err(CommandError::Overloaded(_))) => sleep(OVERLOAD_DELAY).await,
+            Ok(Err(CommandError::Overloaded { .. })) => sleep(OVERLOAD_DELAY).await,
             Ok(outcome) => return Ok(outcome?),
             Err(_) => return Err(attempt_timed_out(limit)),
         }

@@ -1,6 +1,6 @@
 //! [`Sharding`]: the public handle for cluster sharding, and its builder.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::marker::PhantomData;
 use std::str::FromStr;
@@ -13,7 +13,9 @@ use greenroom::remote::routing::{RouterStats, ShardRouter};
 use greenroom::remote::{Node, RemoteMessage};
 use greenroom::{Actor, KeyedActors, ShutdownPhase, SpawnKeyedActors, System};
 use greenroom_protocols_core::ConfigExt;
-use greenroom_protocols_core::sharding::{LeaseRenewal, RegionInput, ShardMap, ShardingConfig};
+use greenroom_protocols_core::sharding::{
+    LeaseRenewal, RegionInput, ShardMap, ShardingConfig, shard_of,
+};
 use tokio::time::timeout;
 
 use super::lease::ShardLease;
@@ -121,7 +123,32 @@ impl Sharding {
     }
 
     pub(crate) fn shard_of(&self, key: &str) -> u32 {
-        self.routing.shard_of(key)
+        shard_of(key, self.shard_count())
+    }
+
+    /// Returns a key for each shard, which is `prefix` with a number.
+    pub(crate) fn key_per_shard(&self, prefix: &str) -> Vec<String> {
+        let mut keys = BTreeMap::new();
+        for number in 0_u64.. {
+            let key = format!("{prefix}{number}");
+            keys.entry(self.shard_of(&key)).or_insert(key);
+            if keys.len() == self.shard_count() as usize {
+                break;
+            }
+        }
+        keys.into_values().collect()
+    }
+
+    pub(crate) fn last_owner(&self, actor_type: &str, shard: u32) -> Option<MemberId> {
+        let region = self.routing.region.lock();
+        Some(region.last_owner(actor_type, shard)?.node.clone())
+    }
+
+    /// Returns the epoch of `shard` if it is assigned to this node, and is not asked to move.
+    pub(crate) fn kept_epoch(&self, actor_type: &str, shard: u32) -> Option<u64> {
+        let is_moving = self.routing.region.lock().is_moving(actor_type, shard);
+        let epoch = self.routing.assigned_epoch(actor_type, shard);
+        epoch.filter(|_| !is_moving)
     }
 
     /// Returns the epoch of `shard` if this node owns it and the lease is valid.

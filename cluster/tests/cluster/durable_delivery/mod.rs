@@ -480,7 +480,7 @@ fn full_backlog_refuses_only_the_channel_or_sender_that_has_filled_it() {
 
         let refused = node.peer(1).post(7, vec![9]).await;
         assert!(
-            matches!(refused, Err(CommandError::Overloaded(_))),
+            matches!(refused, Err(CommandError::Overloaded { .. })),
             "{refused:?}"
         );
         assert_eq!(node.statistic("greenroom_entity_refusals_total").await, 1);
@@ -501,7 +501,7 @@ fn full_backlog_refuses_only_the_channel_or_sender_that_has_filled_it() {
 
         let refused = node.peer(1).post(7, vec![8]).await;
         assert!(
-            matches!(refused, Err(CommandError::Overloaded(_))),
+            matches!(refused, Err(CommandError::Overloaded { .. })),
             "{refused:?}"
         );
 

@@ -134,7 +134,8 @@ fn too_many_tasks_or_keys_are_refused_and_all_can_be_cancelled_at_once() {
                 .act(vec![("more".into(), RunLimited(tenant.into()))])
                 .await;
             assert!(
-                matches!(&result, Err(CommandError::Overloaded(text)) if text.contains(setting)),
+                matches!(&result, Err(CommandError::Overloaded { reason, .. })
+                    if reason.contains(setting)),
                 "{result:?}"
             );
         }

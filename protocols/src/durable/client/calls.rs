@@ -21,6 +21,7 @@ use crate::durable::entity::instance::{erase, migrate_reply};
 use crate::durable::entity::keys::{check_len, key_text};
 use crate::durable::error::CommandError;
 use crate::durable::runtime::EntityRuntime;
+use crate::durable::runtime::gate::Demand;
 use crate::durable::runtime::registered::MigrateReply;
 use crate::durable::runtime::resend::{Attempt, Target};
 use crate::durable::schedule::millis;
@@ -47,7 +48,8 @@ pub struct EntityRef<E> {
 /// commit is durable.
 ///
 /// The command has a generated request ID. Until the timeout, it is sent again whenever the entity
-/// moves, its node fails or the store is unavailable. It takes effect at most once.
+/// moves, its node fails or the store is unavailable. It takes effect at most once. Under overload,
+/// it first waits on this node, or fails at once with [`CommandError::Overloaded`].
 ///
 /// # Cancel safety
 ///
@@ -70,6 +72,7 @@ pub(crate) struct StepCall {
 #[derive(Clone)]
 struct Unsent {
     entity_type: &'static str,
+    handler: &'static str,
     target: Target,
     payload: Result<Bytes, CodecError>,
     migrate_reply: MigrateReply,
@@ -154,12 +157,17 @@ impl<E: DurableEntity> EntityRef<E> {
 
     /// Returns a call that can only [resolve](StepAction::Resolve) a step.
     pub(crate) fn without_command(&self) -> Call<()> {
-        self.call_with_payload(Ok(Vec::new()))
+        self.call_with_payload("", Ok(Vec::new()))
     }
 
-    fn call_with_payload<R>(&self, payload: Result<Vec<u8>, CodecError>) -> Call<R> {
+    fn call_with_payload<R>(
+        &self,
+        handler: &'static str,
+        payload: Result<Vec<u8>, CodecError>,
+    ) -> Call<R> {
         let unsent = Unsent {
             entity_type: E::NAME,
+            handler,
             target: self.target.clone(),
             payload: payload.map(Bytes::from),
             migrate_reply: migrate_reply::<E>,
@@ -179,7 +187,8 @@ impl<E: DurableEntity> CommandTarget<E> for &EntityRef<E> {
     type Call<R> = Call<R>;
 
     fn call_command<R>(self, command: E::Command) -> Call<R> {
-        self.call_with_payload(codec::encode_unverified(E::COMMAND_VERSION, &command))
+        let payload = codec::encode_unverified(E::COMMAND_VERSION, &command);
+        self.call_with_payload(E::describe(&command), payload)
     }
 }
 
@@ -277,6 +286,14 @@ impl Unsent {
     async fn send_as(self, identity: Option<Identity>) -> Result<(Bytes, Bytes), CommandError> {
         let payload = self.payload.map_err(CommandError::Invalid)?;
 
+        // A saga was admitted as a whole, and must be able to finish.
+        let is_step = matches!(identity, Some(Identity::Step(..)));
+        let demand = (!is_step).then_some(Demand {
+            entity_type: self.entity_type,
+            handler: self.handler,
+            size: payload.len(),
+        });
+
         // All attempts belong to the call that the first one opens.
         let mut call = None;
         let command = |runtime: &EntityRuntime, attempt: Attempt, reply| {
@@ -297,7 +314,9 @@ impl Unsent {
             Request::Command(Box::new(command), reply)
         };
 
-        let response = self.target.call(self.entity_type, self.timeout, command);
+        let response = self
+            .target
+            .call_with(demand, self.entity_type, self.timeout, command);
         let response = response.await?;
         Ok((payload, response))
     }

@@ -22,14 +22,12 @@ use greenroom_resilience::{Backoff, Jitter};
 
 use crate::durable::config::DurableConfig;
 use crate::durable::invariant::{Violation, ensure};
+use crate::durable::memory::MAX_BUFFER_SIZE;
 use crate::durable::partitions::Partitions;
 use crate::durable::shard::queue::{Pending, Route};
 use crate::durable::store::records::{Address, Destination, Position};
 use crate::durable::wire::{Receipt, Refusal};
 use crate::host::retry_delay;
-
-/// The size of the bodies that are kept in memory. Others are read again when they are sent.
-const CACHE_SIZE: usize = 32 << 20;
 
 /// The size at which a batch ends, which is well below the limit of a remote message.
 const BATCH_SIZE: usize = 256 << 10;
@@ -186,6 +184,8 @@ pub(crate) struct MessageDispatcher {
     virtual_time: u64,
     counter: u64,
     cached_size: usize,
+    /// The most bytes of bodies that are kept in memory. Others are read again when they are sent.
+    max_cached_size: usize,
     jitter: SeededRng,
     /// Whether a channel has got a turn of which the sender does not know yet.
     needs_sender: bool,
@@ -204,9 +204,18 @@ impl MessageDispatcher {
             virtual_time: 0,
             counter: 0,
             cached_size: 0,
+            max_cached_size: MAX_BUFFER_SIZE,
             jitter: SeededRng::new(seed),
             needs_sender: false,
         }
+    }
+
+    pub(crate) const fn cached_size(&self) -> usize {
+        self.cached_size
+    }
+
+    pub(crate) const fn limit_cached_size(&mut self, size: usize) {
+        self.max_cached_size = size;
     }
 
     /// Adds a durable message or a due timer. A timer that is already here is ignored.
@@ -240,7 +249,7 @@ impl MessageDispatcher {
             None => backlog.parked_messages += usize::from(is_parked),
         }
 
-        if is_parked || self.cached_size + pending.size > CACHE_SIZE {
+        if is_parked || self.cached_size + pending.size > self.max_cached_size {
             pending.body = None;
         }
         self.cached_size += cached_size(&pending);

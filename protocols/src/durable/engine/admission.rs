@@ -5,6 +5,7 @@ use crate::durable::schedule::Now;
 use crate::durable::shard::commit::{Commit, Committed, TaskChange};
 use crate::durable::shard::queue::Route;
 use crate::durable::shard::state::Ownership;
+use crate::durable::shard::table::StoreWork;
 use crate::durable::store::records::Address;
 use crate::durable::wire::Refusal;
 
@@ -52,6 +53,22 @@ impl Engine {
 
         let feed_end = self.shards.owned(ownership)?.feed().end;
         Ok(Committed { sequence, feed_end })
+    }
+
+    /// Sets the most bytes of unacknowledged writes, and those of the bodies of messages.
+    pub(crate) fn limit_buffers(&mut self, size: usize) {
+        self.shards.limit_unwritten_size(size);
+        self.dispatcher.limit_cached_size(size);
+    }
+
+    /// Returns all reads and writes that `partition` of the store has been asked for.
+    pub(crate) fn requested_work(&self, partition: usize) -> StoreWork {
+        self.shards.requested_work(partition)
+    }
+
+    /// Returns whether `partition` has caught up with `work`.
+    pub(crate) fn has_finished(&self, partition: usize, work: StoreWork) -> bool {
+        self.shards.has_finished(partition, work)
     }
 
     /// Returns whether the backlog has room for a message from `sender` in `shard`.

@@ -1,8 +1,9 @@
-//! The reads that wait for the loader, which combines them into few calls to the store.
+//! The reads that wait for the reader, which combines them into few calls to the store.
 
 use std::ops::Range;
 
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::Engine;
 use crate::durable::shard::feed::Item;
@@ -12,7 +13,7 @@ use crate::durable::store::records::successor;
 use crate::durable::store::{Page, Scan};
 use crate::durable::wire::Refusal;
 
-/// A page that the loader has yet to read.
+/// A page that the reader has yet to read.
 pub(crate) type PendingPage = oneshot::Receiver<Result<Page, Refusal>>;
 
 /// Where the value of a key is.
@@ -31,13 +32,15 @@ pub(crate) enum FeedLookup {
 }
 
 impl Engine {
-    /// Starts to read a page with all acknowledged writes. `skip` is a [`Scan::skip`].
+    /// Starts to read a page with all acknowledged writes. `skip` is a [`Scan::skip`], and
+    /// `deadline` a [`Read::deadline`].
     pub(crate) fn scan(
         &mut self,
         ownership: Ownership,
         keys: Range<Vec<u8>>,
         limit: usize,
         skip: Option<Vec<u8>>,
+        deadline: Option<Instant>,
     ) -> Result<PendingPage, Refusal> {
         let shard = self.shards.owned(ownership)?;
         let scan = Scan {
@@ -49,8 +52,12 @@ impl Engine {
         };
 
         let (reply, page) = oneshot::channel();
-        self.shards
-            .add_read(shard.partition(), Read { scan, reply });
+        let read = Read {
+            scan,
+            reply,
+            deadline,
+        };
+        self.shards.add_read(shard.partition(), read);
         Ok(page)
     }
 
@@ -61,7 +68,17 @@ impl Engine {
         }
 
         let end = successor(&key);
-        self.scan(ownership, key..end, 1, None).map(Lookup::Stored)
+        self.scan(ownership, key..end, 1, None, None)
+            .map(Lookup::Stored)
+    }
+
+    /// Returns whether a scan of `keys` could miss a commit, because that is not acknowledged yet.
+    pub(crate) fn has_unwritten_in(
+        &self,
+        ownership: Ownership,
+        keys: &Range<Vec<u8>>,
+    ) -> Result<bool, Refusal> {
+        Ok(self.shards.owned(ownership)?.has_unwritten_in(keys))
     }
 
     /// Returns where the first of the items at `offsets` is.
@@ -80,15 +97,20 @@ impl Engine {
         Ok(FeedLookup::Tail(items))
     }
 
-    /// Returns up to `limit` reads for one call to `partition`. The loader must call it again until
+    /// Returns up to `limit` reads for one call to `partition`. The reader must call it again until
     /// it returns none.
     pub(crate) fn take_reads(&mut self, partition: usize, limit: usize) -> Vec<Read> {
         self.shards.take_reads(partition, limit)
     }
 
-    /// Queues a `read` again for which the store's response had no room.
+    /// Queues a `read` again that the store has not answered.
     pub(crate) fn repeat_read(&mut self, partition: usize, read: Read) {
-        self.shards.add_read(partition, read);
+        self.shards.repeat_read(partition, read);
+    }
+
+    /// Notes that `count` reads have got their pages or their errors.
+    pub(crate) fn on_reads_answered(&mut self, partition: usize, count: usize) {
+        self.shards.finish_reads(partition, count);
     }
 
     /// Returns the reads that fail after a call with `reads` has failed, which are all that wait.
@@ -108,7 +130,7 @@ impl Engine {
             && reads.iter().any(|read| read.scan.shard >= first)
         {
             for read in reads.extract_if(.., |read| read.scan.shard < first) {
-                self.shards.add_read(partition, read);
+                self.shards.repeat_read(partition, read);
             }
 
             let has_moved =

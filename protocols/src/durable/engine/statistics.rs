@@ -47,6 +47,15 @@ impl Engine {
         }
     }
 
+    pub(crate) fn unwritten_size(&self) -> usize {
+        self.shards.unwritten_size()
+    }
+
+    /// Returns the bytes of the undelivered messages whose bodies are in memory.
+    pub(crate) const fn message_size(&self) -> usize {
+        self.dispatcher.cached_size()
+    }
+
     pub(crate) fn projection_samples(&self, now: u64, name: &str) -> Option<Vec<Sample>> {
         let shards = self.shards.values();
         let cursors = || {

@@ -7,8 +7,21 @@ use greenroom::panic::catch_panic;
 
 use super::followers::Followers;
 use super::instance::AnyInstance;
-use crate::durable::store::records::Marks;
+use crate::durable::store::records::{Marks, digest};
 use crate::durable::wire::Refusal;
+
+/// The memory of an activation with its scope, besides the state.
+const FIXED_SIZE: usize = 512;
+
+/// The memory of a timer or a pending task, with a typical name.
+const WORK_SIZE: usize = 96;
+
+/// How many times its encoded size a decoded state is taken to need. Text takes less, and many
+/// small values take more.
+const DECODED_FACTOR: usize = 2;
+
+/// The bytes of events after which even a small state is measured again.
+const MIN_UNMEASURED_SIZE: usize = 4_096;
 
 pub(crate) struct Activation {
     pub(crate) instance: Box<dyn AnyInstance>,
@@ -18,6 +31,33 @@ pub(crate) struct Activation {
     /// The hash of the stored state, if it has no events.
     pub(super) digest: [u64; 2],
     pub(crate) followers: Followers,
+    pub(super) size: Size,
+}
+
+/// What is known about the memory of an activation.
+#[derive(Default)]
+pub(super) struct Size {
+    /// The size of the state when it was last encoded.
+    state: usize,
+    /// The size of the events since then, by which it may have grown.
+    events: usize,
+    /// The number of timers and pending tasks.
+    work: usize,
+}
+
+impl Size {
+    pub(super) const fn set_state(&mut self, encoded_size: usize) {
+        self.state = encoded_size;
+        self.events = 0;
+    }
+
+    pub(super) const fn add_event(&mut self, encoded_size: usize) {
+        self.events += encoded_size;
+    }
+
+    pub(super) const fn estimate(&self) -> usize {
+        FIXED_SIZE + DECODED_FACTOR * self.state + self.events + WORK_SIZE * self.work
+    }
 }
 
 impl Activation {
@@ -28,7 +68,31 @@ impl Activation {
             marks: Marks::default(),
             digest: [0; 2],
             followers: Followers::default(),
+            size: Size::default(),
         })
+    }
+
+    /// Notes the hash of a state without events that has just been restored.
+    pub(super) fn compute_digest(&mut self) -> Result<(), Refusal> {
+        if !self.instance.has_events() {
+            let state = run_user_code(|| self.instance.encode_state())?;
+            self.digest = digest(&state);
+        }
+        Ok(())
+    }
+
+    /// Brings its [`Size`] up to date. Events that may have doubled the state are rare enough to
+    /// encode it.
+    pub(super) fn measure(&mut self) {
+        let scope = self.instance.scope();
+        self.size.work = scope.timers.len() + scope.pending_tasks.len();
+
+        if self.size.events > self.size.state.max(MIN_UNMEASURED_SIZE) {
+            let state = run_user_code(|| self.instance.encode_state());
+            let assumed = self.size.state + self.size.events;
+            self.size
+                .set_state(state.map_or(assumed, |state| state.len()));
+        }
     }
 
     /// Drops the changes that were not committed, and returns whether the state is still valid.

@@ -8,13 +8,17 @@
 use std::sync::Arc;
 
 use greenroom::{Actor, ActorResult, Context, StopReason};
+use tokio::time::Instant;
 
 use super::activation::Activation;
+use super::cache::{CachedState, Entry};
 use super::host::EntityHost;
 use super::rebuild::FailedRebuild;
 use super::request_filter::RequestFilter;
 use crate::durable::handle::OwnedShard;
+use crate::durable::memory::ACTOR_SIZE;
 use crate::durable::shard::state::{AwaitedWrite, Ownership};
+use crate::durable::store::records::EntityKeys;
 use crate::durable::wire::{ProjectionRequest, Refusal, Request, Response};
 use crate::durable::workers::permit_server::LIMITER_KEY;
 
@@ -28,9 +32,16 @@ pub(crate) struct EntityActor {
     pub(super) last_write: AwaitedWrite,
     /// The end of the shard's feed after the last commit, if that is known.
     pub(super) feed_end: Option<u64>,
+    pub(super) failed_rebuild: Option<Box<FailedRebuild>>,
+    /// It is borrowed from the cache for one request, like `requests`.
     pub(super) activation: Option<Box<Activation>>,
     pub(super) requests: Option<Box<RequestFilter>>,
-    pub(super) failed_rebuild: Option<Box<FailedRebuild>>,
+    /// The bytes that those two take in the memory budget.
+    borrowed_size: usize,
+    /// When the caller of the current request gives up, if its entity may have to be loaded.
+    pub(super) load_deadline: Option<Instant>,
+    /// When its last request ended.
+    used_at: Instant,
 }
 
 impl Actor for EntityActor {
@@ -44,8 +55,8 @@ impl Actor for EntityActor {
     ) -> impl Future<Output = ActorResult> + Send {
         Box::pin(async move {
             match request {
-                Request::Command(command, reply) => {
-                    let result = self.on_command(&command).await;
+                Request::Command(command, mut reply) => {
+                    let result = self.on_command(&command, &mut reply).await;
                     self.respond(reply, result);
                 }
                 Request::Deliver(delivery, reply) => {
@@ -83,18 +94,30 @@ impl Actor for EntityActor {
                 Request::AwaitPermits(session, reply) => {
                     self.host.permits.on_await_permits(session, reply);
                 }
+                Request::Probe(reply) => match self.enter().await {
+                    Ok(()) => self.on_probe(reply),
+                    Err(refusal) => reply.send(Err(refusal)),
+                },
             }
 
+            self.return_to_cache();
             Ok(())
         })
     }
 
-    /// The next owner would fence the unfinished writes, and their callers would have to ask again.
     async fn stopped(&mut self, _: StopReason, _: &mut Context<Self>) -> ActorResult {
         if *self.key == *LIMITER_KEY {
             self.host.permits.release_waiters();
         }
 
+        let is_leaving = self.shard.is_leaving();
+        if is_leaving || self.used_at.elapsed() >= self.host.config().passivate_after {
+            self.host.cache.remove(&self.key);
+        } else {
+            self.host.cache.deactivate(&self.key);
+        }
+
+        // The next owner would fence the unfinished writes, and their callers would ask again.
         drop(self.shard.flush(self.last_write).await);
         Ok(())
     }
@@ -112,6 +135,7 @@ impl Actor for EntityActor {
             Request::ControlTask(..) => "ControlTask",
             Request::Report(..) => "Report",
             Request::AwaitPermits(..) => "AwaitPermits",
+            Request::Probe(..) => "Probe",
         }
     }
 
@@ -121,12 +145,20 @@ impl Actor for EntityActor {
     }
 }
 
+impl Drop for EntityActor {
+    fn drop(&mut self) {
+        let states = &self.host.engine.node.memory.states;
+        states.resize(ACTOR_SIZE + self.borrowed_size, 0);
+    }
+}
+
 impl EntityActor {
     pub(crate) fn new(host: &Arc<EntityHost>, key: &str) -> Self {
         let unclaimed = Ownership {
             shard: host.runtime.sharding().shard_of(key),
             ..Ownership::default()
         };
+        host.engine.node.memory.states.resize(0, ACTOR_SIZE);
 
         Self {
             host: Arc::clone(host),
@@ -134,26 +166,75 @@ impl EntityActor {
             shard: OwnedShard::new(&host.engine, unclaimed),
             last_write: AwaitedWrite::Last,
             feed_end: None,
+            failed_rebuild: None,
             activation: None,
             requests: None,
-            failed_rebuild: None,
+            borrowed_size: 0,
+            load_deadline: None,
+            used_at: Instant::now(),
         }
     }
 
-    /// Waits until the shard is open, and forgets what the actor knew under an earlier claim of it.
+    /// Waits until the shard is open, and takes what the node knows about the entity under that
+    /// claim of it. Each request that reads or changes the entity must call this first, and once.
     pub(super) async fn enter(&mut self) -> Result<(), Refusal> {
         let ownership = self.host.engine.enter(self.shard.number()).await?;
 
         if ownership != self.shard.ownership {
             self.shard.ownership = ownership;
             self.last_write = AwaitedWrite::Last;
-            self.activation = None;
             self.feed_end = None;
-            self.requests = None;
             self.failed_rebuild = None;
         }
 
+        self.borrow_from_cache();
         Ok(())
+    }
+
+    fn borrow_from_cache(&mut self) {
+        debug_assert_eq!(self.borrowed_size, 0, "a request enters once");
+        let cache = &self.host.cache;
+        let Some(entry) = cache.take(&self.key) else {
+            return;
+        };
+        if entry.ownership != self.shard.ownership {
+            cache.discard(&self.key, entry);
+            return;
+        }
+
+        self.borrowed_size = entry.size(&self.key);
+        self.requests = entry.requests;
+        self.activation = match entry.state {
+            Some(CachedState::Active(activation)) => Some(activation),
+            // After an error, a load from the store succeeds or reports the cause.
+            Some(CachedState::Idle(idle)) => idle.activate(&self.host, &self.key).ok(),
+            None => None,
+        };
+    }
+
+    fn return_to_cache(&mut self) {
+        self.load_deadline = None;
+        self.used_at = Instant::now();
+        let borrowed_size = std::mem::take(&mut self.borrowed_size);
+
+        let mut activation = self.activation.take();
+        if let Some(activation) = &mut activation {
+            // The link refers to the host, which owns the cache.
+            activation.instance.scope().link = None;
+            activation.measure();
+        } else if self.requests.is_none() {
+            let states = &self.host.engine.node.memory.states;
+            states.resize(borrowed_size, 0);
+            return;
+        }
+
+        let entry = Entry {
+            ownership: self.shard.ownership,
+            used_at: self.used_at,
+            state: activation.map(CachedState::Active),
+            requests: self.requests.take(),
+        };
+        self.host.cache.put(&self.key, entry, borrowed_size);
     }
 
     /// Sends `result` once everything that it can reveal is durable.
@@ -181,7 +262,14 @@ impl EntityActor {
         }
 
         Box::pin(async {
-            self.flush().await?;
+            // The writes of other entities need not be awaited.
+            let keys = EntityKeys(&self.key).all();
+            let ownership = self.shard.ownership;
+            let engine = &self.host.engine;
+            if engine.read(|engine| engine.has_unwritten_in(ownership, &keys))? {
+                self.flush().await?;
+            }
+
             if self.requests.is_none() && self.host.request_filters.is_worth_loading() {
                 self.reset_filter();
             }

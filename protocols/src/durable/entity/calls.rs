@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::OptionFuture;
+use tokio::time::Instant;
 
 use super::activation::run_user_code;
 use super::actor::EntityActor;
@@ -16,7 +17,7 @@ use crate::durable::shard::commit::Commit;
 use crate::durable::shard::state::{StoredReply, find_reply};
 use crate::durable::store::Page;
 use crate::durable::store::records::{CallId, EntityKeys, ShardKey, StoredRequest, decode, encode};
-use crate::durable::wire::{Command, Identity, Refusal};
+use crate::durable::wire::{Command, Identity, Refusal, Response, caller_left};
 
 /// The longest timeout of a call that is remembered in memory. A longer one is looked up in the
 /// store, like a caller's own request ID.
@@ -26,8 +27,25 @@ const MAX_RESIDENT_TIMEOUT: Duration = Duration::from_secs(60);
 const CLOCK_MARGIN: Duration = Duration::from_secs(60);
 
 impl EntityActor {
-    pub(super) async fn on_command(&mut self, command: &Command) -> Result<Bytes, Refusal> {
-        self.enter().await?;
+    /// Drops `command` if its caller leaves before the load of the entity or the handler begins.
+    pub(super) async fn on_command(
+        &mut self,
+        command: &Command,
+        reply: &mut Response<Bytes>,
+    ) -> Result<Bytes, Refusal> {
+        tokio::select! {
+            biased;
+            entered = self.enter() => entered?,
+            () = async { reply.closed().await } => return Err(caller_left()),
+        }
+        if !reply.is_awaited() {
+            return Err(caller_left());
+        }
+
+        if self.activation.is_none() {
+            let remaining = Duration::from_millis(command.remaining);
+            self.load_deadline = Instant::now().checked_add(remaining);
+        }
 
         let keys = EntityKeys(&self.key);
         let epoch = self.shard.ownership.owner.epoch;
@@ -53,6 +71,11 @@ impl EntityActor {
                 .engine
                 .update(|engine| engine.count(Counter::Duplicate));
             return Ok(reply);
+        }
+
+        self.activation = Some(self.take_activation().await?);
+        if !reply.is_awaited() {
+            return Err(caller_left());
         }
 
         let store_reply = |this: &Self, commit: &mut Commit, output: &Output| {

@@ -9,6 +9,7 @@ use greenroom::trace::Tracer;
 use greenroom::{Failure, SpawnError};
 
 use super::actor::EntityActor;
+use super::cache::StateCache;
 use super::definition::DurableEntity;
 use super::instance::{EntityType, Factory, IsRepeat, erase};
 use super::request_filter::FilterUsage;
@@ -31,6 +32,7 @@ pub(crate) struct EntityHost {
     pub(super) is_repeat: IsRepeat,
     /// See [`DurableEntity::KEEPS_MARKS`].
     pub(super) keeps_marks: bool,
+    pub(super) cache: Arc<StateCache>,
     pub(super) request_filters: Arc<FilterUsage>,
     pub(super) permits: PermitServer,
 }
@@ -92,6 +94,7 @@ impl EntityRuntime {
                 factory: entity_type.factory,
                 is_repeat: entity_type.is_repeat,
                 keeps_marks: entity_type.keeps_marks,
+                cache: StateCache::new(&self.node().memory),
                 request_filters: Arc::default(),
                 permits: PermitServer::new(&engine),
             });
@@ -99,6 +102,8 @@ impl EntityRuntime {
             let actor_host = Arc::clone(&host);
             let actor = move |key: &str| EntityActor::new(&actor_host, key);
             let actors = self.host(registered, actor).await?;
+            let sweeps = Arc::clone(&host.cache).run_sweeps(Arc::clone(&engine));
+            self.spawn_worker(&actors, sweeps.boxed());
 
             if !task_kinds.is_empty() {
                 // Each attempt gets an instance of its own.

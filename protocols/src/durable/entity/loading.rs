@@ -3,13 +3,14 @@
 use std::ops::{ControlFlow, Range};
 
 use greenroom::codec::CodecError;
+use tokio::time::Instant;
 
 use super::activation::{Activation, run_user_code};
 use super::host::EntityHost;
 use super::snapshots::join_parts;
 use crate::durable::handle::OwnedShard;
 use crate::durable::store::records::{
-    EntityKeys, StateKey, StoredEvent, StoredSnapshot, decode, digest, successor,
+    EntityKeys, StateKey, StoredEvent, StoredSnapshot, decode, successor,
 };
 use crate::durable::wire::Refusal;
 
@@ -25,19 +26,23 @@ pub(super) enum Loaded {
 }
 
 impl Activation {
-    /// Reads the entity `key`. Its earlier commits must be acknowledged.
+    /// Reads the entity `key`. Its earlier commits must be acknowledged. It fails if it has not
+    /// begun by the `deadline`. Later, it continues, because the next caller needs it too.
     pub(super) async fn load(
         host: &EntityHost,
         shard: &OwnedShard,
         key: &str,
+        deadline: Option<Instant>,
     ) -> Result<Loaded, Refusal> {
         let keys = EntityKeys(key);
         let limit = PAGE_LEN.saturating_add(host.config().snapshot_interval) as usize;
         let mut range = keys.state();
-        let scan = |range: &Range<_>| shard.scan_with_skip(range.clone(), limit, Some(keys.skip()));
+        let scan = |range: &Range<_>, deadline| {
+            shard.scan_with_skip(range.clone(), limit, Some(keys.skip()), deadline)
+        };
 
         // First, to share a call to the store with the reads that the caller has started.
-        let mut next_page = scan(&range);
+        let mut next_page = scan(&range, deadline);
         let mut this = Self::new(run_user_code(|| (host.factory)(key))?);
 
         loop {
@@ -66,14 +71,10 @@ impl Activation {
             if range.start > keys.snapshot() {
                 range.start = range.start.max(keys.event(this.revision + 1));
             }
-            next_page = scan(&range);
+            next_page = scan(&range, None);
         }
 
-        if !this.instance.has_events() {
-            let state = run_user_code(|| this.instance.encode_state())?;
-            this.digest = digest(&state);
-        }
-
+        this.compute_digest()?;
         Ok(Loaded::Ready(this))
     }
 
@@ -104,6 +105,7 @@ impl Activation {
                     revision, state, ..
                 } = decode(value)?;
                 self.revision = revision;
+                self.size.set_state(state.len());
 
                 let restored = self.instance.restore(state);
                 return restored.map_err(|error| {
@@ -119,6 +121,7 @@ impl Activation {
                 let replayed = self.instance.replay(StoredEvent::decode(value)?.event);
                 replayed.map_err(|error| error.in_record(format_args!("event {number}")))?;
                 self.revision = number;
+                self.size.add_event(value.len());
             }
             StateKey::Event(_) => return Err(self.missing_event()),
         }

@@ -1,10 +1,11 @@
 //! One entity: the trait that a user implements, and the actor that runs its handlers.
 //!
-//! This folder owns the state of each active entity and the polls that wait for it. Each actor has
-//! its own, so none of it is in the engine.
+//! This folder owns the state of each entity in memory and the polls that wait for it. Only its
+//! actor changes them, so none of it is in the engine.
 
 mod activation;
 pub(super) mod actor;
+mod cache;
 mod calls;
 mod causes;
 pub(super) mod context;
@@ -15,6 +16,7 @@ pub(super) mod followers;
 mod handler;
 mod handler_log;
 pub(super) mod host;
+mod idle;
 pub(super) mod instance;
 pub(super) mod keys;
 mod loading;
@@ -22,6 +24,7 @@ mod outcomes;
 mod pending_tasks;
 mod polls;
 mod preparation;
+mod probes;
 mod rebuild;
 mod repair;
 pub(super) mod reply_types;

@@ -176,6 +176,7 @@ impl Activation {
         }
 
         for event in events {
+            self.size.add_event(event.len());
             prepared.revision += 1;
             let record_key = keys.event(prepared.revision);
             commit.insert(record_key, StoredEvent::encode(event, entry.time));
@@ -184,6 +185,7 @@ impl Activation {
         if !has_events || is_deleted {
             let state = run_user_code(|| self.instance.encode_state())?;
             prepared.digest = digest(&state);
+            self.size.set_state(state.len());
 
             // A new state is stored even if it equals the default, which a release can change.
             let has_changed = !existed || prepared.digest != self.digest;

@@ -51,7 +51,8 @@ impl EntityActor {
             return Err(refusal.clone());
         }
 
-        let version = match Activation::load(&self.host, &self.shard, &self.key).await? {
+        let loaded = Activation::load(&self.host, &self.shard, &self.key, self.load_deadline);
+        let version = match loaded.await? {
             Loaded::Ready(activation) => return Ok(activation),
             Loaded::Unmigrated { version } => version,
         };

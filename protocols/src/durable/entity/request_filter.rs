@@ -83,6 +83,11 @@ impl RequestFilter {
         }
     }
 
+    /// Returns about the bytes that it takes.
+    pub(super) fn size(&self) -> usize {
+        2 * size_of::<Self>() + 8 * self.hashes.len()
+    }
+
     /// Returns whether the entity certainly has no record `key`.
     pub(super) fn excludes(&self, key: &[u8]) -> bool {
         matches!(self.coverage, Coverage::Complete) && !self.hashes.contains(&hash(key))

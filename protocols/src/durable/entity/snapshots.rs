@@ -47,6 +47,8 @@ impl Activation {
             }
         };
 
+        self.size.set_state(state.len());
+
         let keys = EntityKeys(key);
         let SnapshotCommits {
             parts: mut commits,

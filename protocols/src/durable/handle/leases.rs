@@ -57,6 +57,13 @@ impl OwnedShard {
         Ok(())
     }
 
+    /// Returns whether this node has lost the shard, or is asked to give it up.
+    pub(crate) fn is_leaving(&self) -> bool {
+        let sharding = &self.engine.node.sharding;
+        let epoch = sharding.kept_epoch(self.engine.name(), self.ownership.shard);
+        epoch != Some(self.ownership.owner.epoch)
+    }
+
     /// Fails if the shard has been lost or claimed again.
     pub(crate) fn check_owned(&self) -> Result<(), Refusal> {
         self.engine

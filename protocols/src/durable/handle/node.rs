@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use greenroom::System;
 
 use super::writer_queue::WriterQueue;
+use crate::durable::memory::MemoryBudget;
 use crate::durable::partitions::Partitions;
 use crate::durable::store::EntityStore;
 use crate::sharding::Sharding;
@@ -17,6 +18,7 @@ pub(crate) struct NodeContext {
     pub(crate) sharding: Sharding,
     pub(crate) store: Arc<dyn EntityStore>,
     pub(crate) partitions: Partitions,
+    pub(crate) memory: Arc<MemoryBudget>,
     /// One for each partition.
     pub(crate) writer_queues: Vec<WriterQueue>,
     /// Held during the attempt of a task that is suspected of ending its process.
@@ -26,11 +28,17 @@ pub(crate) struct NodeContext {
 }
 
 impl NodeContext {
-    pub(crate) fn new(system: &System, sharding: &Sharding, store: Arc<dyn EntityStore>) -> Self {
+    pub(crate) fn new(
+        system: &System,
+        sharding: &Sharding,
+        store: Arc<dyn EntityStore>,
+        memory_budget: usize,
+    ) -> Self {
         let partitions = Partitions::new(&*store, sharding.shard_count());
         Self {
             system: system.clone(),
             sharding: sharding.clone(),
+            memory: Arc::new(MemoryBudget::new(memory_budget, store.buffer_size())),
             store,
             writer_queues: partitions.defaults(),
             partitions,

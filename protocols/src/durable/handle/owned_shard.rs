@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::shared_engine::SharedEngine;
 use crate::durable::engine::{BacklogLimit, Lookup, PendingPage};
@@ -51,20 +52,22 @@ impl OwnedShard {
         keys: Range<Vec<u8>>,
         limit: usize,
     ) -> impl Future<Output = Result<Page, Refusal>> + use<> {
-        self.scan_with_skip(keys, limit, None)
+        self.scan_with_skip(keys, limit, None, None)
     }
 
-    /// Like [`scan`](Self::scan), with a [`skip`](crate::durable::store::Scan::skip).
+    /// Like [`scan`](Self::scan), with a [`skip`](crate::durable::store::Scan::skip). It fails
+    /// if the store has not been asked by the `deadline`.
     pub(crate) fn scan_with_skip(
         &self,
         keys: Range<Vec<u8>>,
         limit: usize,
         skip: Option<Vec<u8>>,
+        deadline: Option<Instant>,
     ) -> impl Future<Output = Result<Page, Refusal>> + use<> {
         let ownership = self.ownership;
         let page = self
             .engine
-            .update(|engine| engine.scan(ownership, keys, limit, skip));
+            .update(|engine| engine.scan(ownership, keys, limit, skip, deadline));
         async move { receive(page?).await }
     }
 

@@ -290,16 +290,8 @@ impl EntityRuntime {
     /// Returns the key that stands for the projection `name` in each shard, because only entities
     /// can be addressed or send messages.
     pub(super) fn shard_keys(&self, name: &str) -> impl Iterator<Item = String> + use<> {
-        let sharding = self.sharding();
-        let mut keys = BTreeMap::new();
-        for number in 0_u64.. {
-            let key = format!("{PROJECTION_KEY_PREFIX}{name}.{number}");
-            keys.entry(sharding.shard_of(&key)).or_insert(key);
-            if keys.len() == sharding.shard_count() as usize {
-                break;
-            }
-        }
-        keys.into_values()
+        let prefix = format!("{PROJECTION_KEY_PREFIX}{name}.");
+        self.sharding().key_per_shard(&prefix).into_iter()
     }
 
     fn ask_shard<'a>(

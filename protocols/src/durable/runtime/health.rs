@@ -52,7 +52,7 @@ impl EntityRuntime {
         self.node().on_violation.get_or_init(|| Box::new(report));
     }
 
-    fn engines(&self) -> Vec<Arc<SharedEngine>> {
+    pub(super) fn engines(&self) -> Vec<Arc<SharedEngine>> {
         let types = self.shared.types.read();
         let engines = types.values().map(|registered| &registered.engine);
         engines.cloned().collect()

@@ -17,6 +17,7 @@ use super::{EntityRuntime, HostingHook};
 use crate::durable::handle::SharedEngine;
 use crate::durable::workers::expiry::CallExpiry;
 use crate::durable::workers::loader::Loader;
+use crate::durable::workers::reader::Reader;
 use crate::durable::workers::sender::Sender;
 use crate::durable::workers::timers::TimerReader;
 use crate::durable::workers::writer::Writer;
@@ -89,10 +90,11 @@ impl EntityRuntime {
 
         let config = engine.config();
         let capacity = config.mailbox_capacity;
+        let max_active = config.max_active.min(self.node().memory.max_actors());
         let actors = self.sharding().sharded_actors_with(name, actor, |options| {
             options
                 .passivate_after(config.passivate_after)
-                .max_active(config.max_active)
+                .max_active(max_active)
                 .mailbox(move |mailbox| mailbox.capacity(capacity))
         });
         let actors = actors.await?;
@@ -105,14 +107,25 @@ impl EntityRuntime {
             .types
             .write()
             .insert(name.to_owned(), registered);
+        self.divide_buffers();
         Ok(actors)
+    }
+
+    /// Gives each type an equal part of the memory for writes and messages, so that a type whose
+    /// writes are stuck leaves the others theirs.
+    fn divide_buffers(&self) {
+        let engines = self.engines();
+        let size = self.node().memory.buffer_size(engines.len());
+        for engine in engines {
+            engine.update(|engine| engine.limit_buffers(size));
+        }
     }
 
     fn workers_of(&self, engine: &Arc<SharedEngine>) -> Vec<BoxFuture<'static, Infallible>> {
         let mut workers = Vec::new();
         for partition in 0..self.partitions().count() {
-            workers.push(Loader::new(engine, partition).run_claims().boxed());
-            workers.push(Loader::new(engine, partition).run_reads().boxed());
+            workers.push(Loader::new(engine, partition).run().boxed());
+            workers.push(Reader::new(engine, partition).run().boxed());
             workers.push(TimerReader::new(engine, partition).run().boxed());
         }
 

@@ -4,12 +4,14 @@
 //! open calls of this process, and the polls of subscribers. The folders above add the public
 //! methods of the runtime.
 
+pub(super) mod gate;
 mod health;
 mod hosting;
 mod polls;
 pub(super) mod registered;
 pub(super) mod resend;
 mod session;
+mod statistics;
 pub(super) mod waiting_polls;
 
 use std::collections::BTreeMap;
@@ -22,11 +24,13 @@ use greenroom::System;
 use greenroom::codec::CodecError;
 use parking_lot::RwLock;
 
+use self::gate::{Gate, PROBE_KEY_PREFIX};
 use self::polls::Polls;
 use self::registered::{MigrateReply, RegisteredType};
 use self::session::Session;
 use self::waiting_polls::WaitingPolls;
 use super::handle::NodeContext;
+use super::memory::DEFAULT_BUDGET;
 use super::partitions::Partitions;
 use super::router::Router;
 use super::sagas::is_unit;
@@ -53,6 +57,10 @@ struct Shared {
     types: RwLock<BTreeMap<String, Arc<RegisteredType>>>,
     /// Those of the types for which it has a client, by name.
     reply_migrations: RwLock<BTreeMap<&'static str, MigrateReply>>,
+    /// The admission of the calls to each type that this node has called.
+    gates: RwLock<BTreeMap<&'static str, Arc<Gate>>>,
+    /// The key in each shard to which probes are sent.
+    probe_keys: OnceLock<Vec<String>>,
     observer: OnceLock<Box<Observer>>,
     before_hosting: OnceLock<Box<HostingHook>>,
     session: Arc<Session>,
@@ -62,16 +70,36 @@ struct Shared {
 
 impl EntityRuntime {
     /// Creates the runtime of a node. All nodes of the sharding group must use the same `store`.
+    /// Its entities can keep 1 GiB in memory.
     ///
     /// # Panics
     ///
     /// Panics if called outside a Tokio runtime.
     pub fn new(system: &System, sharding: &Sharding, store: Arc<dyn EntityStore>) -> Self {
+        Self::with_memory_budget(system, sharding, store, DEFAULT_BUDGET)
+    }
+
+    /// Like [`new`](Self::new), with the `bytes` that states, calls, writes and the store may keep
+    /// in memory.
+    ///
+    /// See `docs/protocols/overload.md#memory`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if called outside a Tokio runtime.
+    pub fn with_memory_budget(
+        system: &System,
+        sharding: &Sharding,
+        store: Arc<dyn EntityStore>,
+        bytes: usize,
+    ) -> Self {
         let shared = Arc::new(Shared {
-            node: Arc::new(NodeContext::new(system, sharding, store)),
+            node: Arc::new(NodeContext::new(system, sharding, store, bytes)),
             router: Arc::new(Router::new(sharding)),
             types: RwLock::default(),
             reply_migrations: RwLock::default(),
+            gates: RwLock::default(),
+            probe_keys: OnceLock::new(),
             observer: OnceLock::new(),
             before_hosting: OnceLock::new(),
             session: Session::new(sharding.unique_number(system)),
@@ -114,6 +142,23 @@ impl EntityRuntime {
 
     pub(super) fn waiting_polls(&self) -> &WaitingPolls {
         &self.shared.waiting_polls
+    }
+
+    fn gate(&self, name: &'static str) -> Arc<Gate> {
+        if let Some(gate) = self.shared.gates.read().get(name) {
+            return Arc::clone(gate);
+        }
+
+        let mut gates = self.shared.gates.write();
+        let gate = gates
+            .entry(name)
+            .or_insert_with(|| Arc::new(Gate::new(name)));
+        Arc::clone(gate)
+    }
+
+    fn probe_key(&self, shard: u32) -> &str {
+        let keys = || self.sharding().key_per_shard(PROBE_KEY_PREFIX);
+        &self.shared.probe_keys.get_or_init(keys)[shard as usize]
     }
 
     /// Returns the type `name`, if this node hosts it.

@@ -26,7 +26,7 @@ use crate::durable::wire::{DEFAULT_TIMEOUT, Follow, Refusal, Request, Response, 
 const POLL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The time before that check if the entity has stopped. A handoff usually ends meanwhile, and
-/// more subscribed entities than `max_active` do not displace each other in a busy loop.
+/// more subscribed entities than fit in memory do not displace each other in a busy loop.
 const CHECK_DELAY: Duration = Duration::from_millis(50);
 
 /// The most polls from one node to one entity. One waits for the next change, and the others serve

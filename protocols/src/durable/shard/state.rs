@@ -20,10 +20,6 @@ use crate::durable::wire::{Finished, Refusal};
 /// The bytes that each shard takes in a write, besides its commits. They include its head.
 pub(crate) const WRITE_OVERHEAD: usize = 144;
 
-/// The unwritten size at which the entities of a shard wait, so that one whose write keeps failing
-/// leaves room for the others.
-const MAX_UNWRITTEN_SIZE: usize = 4 << 20;
-
 /// A function that is called once a write is durable, or may have failed.
 pub(crate) type Waiter = Box<dyn FnOnce(Result<(), Refusal>) + Send>;
 
@@ -191,14 +187,27 @@ impl Shard {
         &self.feed
     }
 
-    pub(super) fn is_full(&self) -> bool {
-        let unwritten_size: usize = self.batches.iter().map(|batch| batch.size).sum();
-        unwritten_size >= MAX_UNWRITTEN_SIZE
+    pub(super) fn unwritten_size(&self) -> usize {
+        self.batches.iter().map(|batch| batch.size).sum()
     }
 
     /// Returns whether any write is not acknowledged yet.
     pub(crate) fn has_unwritten(&self) -> bool {
         !self.batches.is_empty()
+    }
+
+    /// Returns whether such a write changes any of `keys`.
+    pub(crate) fn has_unwritten_in(&self, keys: &Range<Vec<u8>>) -> bool {
+        let overlaps = |range: &Range<Vec<u8>>| range.start < keys.end && keys.start < range.end;
+        self.batches.iter().any(|WriteBatch { write, .. }| {
+            write
+                .changes
+                .range::<Vec<u8>, _>(&keys.start..&keys.end)
+                .next()
+                .is_some()
+                || write.inserts.iter().any(|(key, _)| keys.contains(key))
+                || write.deleted_ranges.iter().any(overlaps)
+        })
     }
 
     /// Returns whether such a write has a message from `sender`.

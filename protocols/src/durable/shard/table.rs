@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::commit::{Commit, TaskChange};
 use super::feed::Feed;
@@ -15,13 +16,15 @@ use super::state::{
     WriteProgress,
 };
 use crate::durable::invariant::{Violation, ensure};
+use crate::durable::memory::MAX_BUFFER_SIZE;
 use crate::durable::partitions::Partitions;
 use crate::durable::store::records::Position;
 use crate::durable::store::{Owner, Page, Scan, ShardWrite};
 use crate::durable::wire::{Command, Refusal, not_owned};
 
-/// The size of a partition's unacknowledged writes at which its entities wait before a command.
-const MAX_UNWRITTEN_SIZE: usize = 32 << 20;
+/// One shard gets this fraction of the unwritten bytes of its partition, so that one whose write
+/// keeps failing leaves room for the others.
+const SHARD_SHARE_DIVISOR: usize = 8;
 
 /// For how long a late attempt of a forgotten call is recognized. A connection that has stalled is
 /// closed much earlier.
@@ -31,6 +34,15 @@ const SESSION_RETENTION: Duration = Duration::from_secs(3_600);
 pub(crate) struct Read {
     pub(crate) scan: Scan,
     pub(crate) reply: oneshot::Sender<Result<Page, Refusal>>,
+    /// When its caller gives up. It then fails, unless the store has it already.
+    pub(crate) deadline: Option<Instant>,
+}
+
+/// A number of reads and of writes in one partition, since the type was started.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct StoreWork {
+    reads: u64,
+    writes: u64,
 }
 
 /// The shards of one entity type, with their writes, reads and calls. Each `now` is an uptime.
@@ -38,6 +50,8 @@ pub(crate) struct ShardTable {
     entity_type: Arc<str>,
     /// Whether a shard can have several writes on their way.
     can_pipeline: bool,
+    /// The size of a partition's unacknowledged writes at which its entities wait before a command.
+    max_unwritten_size: usize,
     shards: BTreeMap<u32, Shard>,
     partitions: Vec<PartitionQueue>,
     sessions: Sessions,
@@ -62,16 +76,14 @@ struct PartitionQueue {
     /// Whether a shard has been removed that this node may have to claim again.
     needs_claim: bool,
     reads: VecDeque<Read>,
-    /// Whether the loader looks for further reads without being woken.
+    /// Whether the reader looks for further reads without being woken.
     is_reading: bool,
+    requested: StoreWork,
+    /// It includes the work that has failed.
+    finished: StoreWork,
 }
 
 impl PartitionQueue {
-    /// Returns whether its entities must wait for its writes.
-    const fn is_full(&self) -> bool {
-        self.unwritten_size >= MAX_UNWRITTEN_SIZE
-    }
-
     fn add_if_dirty(&mut self, shard: &mut Shard, can_pipeline: bool) {
         if !shard.is_dirty && shard.next_batch(can_pipeline).is_some() {
             shard.is_dirty = true;
@@ -136,6 +148,7 @@ impl ShardTable {
         Self {
             entity_type,
             can_pipeline,
+            max_unwritten_size: MAX_BUFFER_SIZE,
             shards: BTreeMap::new(),
             partitions: partitions.defaults(),
             sessions: Sessions::new(),
@@ -229,9 +242,10 @@ impl ShardTable {
         let partition = &self.partitions[shard.partition];
 
         // A request that cannot enter waits, unless the store has reported an error.
-        let error = if !shard.is_open || shard.is_full() {
+        let limit = self.max_unwritten_size;
+        let error = if !shard.is_open || shard.unwritten_size() > limit / SHARD_SHARE_DIVISOR {
             shard.error.clone()
-        } else if partition.is_full() {
+        } else if partition.unwritten_size > limit {
             partition.outage.clone()
         } else {
             return Some(Ok(shard.ownership));
@@ -260,6 +274,7 @@ impl ShardTable {
 
             for batch in shard.batches {
                 partition.unwritten_size -= batch.size;
+                partition.finished.writes += 1;
                 waiters.extend(batch.waiters);
             }
         }
@@ -283,7 +298,9 @@ impl ShardTable {
         let partition = &mut self.partitions[shard.partition];
 
         let could_expire = shard.can_expire();
+        let previous_sequence = shard.last_sequence();
         let growth = shard.push(&self.entity_type, commit, max_size, now);
+        partition.requested.writes += shard.last_sequence() - previous_sequence;
         self.needs_expiry |= !could_expire && shard.can_expire();
 
         partition.unwritten_size += growth;
@@ -405,7 +422,9 @@ impl ShardTable {
         }
 
         let partition = &mut self.partitions[shard.partition];
-        let was_full = shard.is_full() || partition.is_full();
+        let limit = self.max_unwritten_size;
+        let was_full = shard.unwritten_size() > limit / SHARD_SHARE_DIVISOR
+            || partition.unwritten_size > limit;
         let batch = shard
             .batches
             .pop_front_if(|batch| batch.progress == WriteProgress::Durable)?;
@@ -418,6 +437,7 @@ impl ShardTable {
 
         partition.add_if_dirty(shard, self.can_pipeline);
         partition.unwritten_size -= batch.size;
+        partition.finished.writes += 1;
         Some(Acknowledged {
             has_feed_grown,
             timers: batch.timers,
@@ -455,6 +475,12 @@ impl ShardTable {
         self.partitions.get(partition)?.outage.as_deref()
     }
 
+    /// Divides `size` bytes of unacknowledged writes among the partitions.
+    pub(crate) fn limit_unwritten_size(&mut self, size: usize) {
+        self.max_unwritten_size = size / self.partitions.len();
+        self.has_admission_changed = true;
+    }
+
     pub(crate) fn unwritten_size(&self) -> usize {
         let partitions = self.partitions.iter();
         partitions.map(|partition| partition.unwritten_size).sum()
@@ -476,10 +502,30 @@ impl ShardTable {
     }
 
     pub(crate) fn add_read(&mut self, partition: usize, read: Read) {
+        self.partitions[partition].requested.reads += 1;
+        self.repeat_read(partition, read);
+    }
+
+    pub(crate) fn repeat_read(&mut self, partition: usize, read: Read) {
         self.partitions[partition].reads.push_back(read);
     }
 
-    /// Removes up to `limit` of the reads that wait for `partition`. The loader must call it again
+    pub(crate) fn finish_reads(&mut self, partition: usize, count: usize) {
+        self.partitions[partition].finished.reads += count as u64;
+    }
+
+    pub(crate) fn requested_work(&self, partition: usize) -> StoreWork {
+        self.partitions[partition].requested
+    }
+
+    /// Returns whether `partition` has done as much as `work`. Later reads and writes can stand in
+    /// for earlier ones, so that one which hangs does not make the whole partition seem stalled.
+    pub(crate) fn has_finished(&self, partition: usize, work: StoreWork) -> bool {
+        let finished = self.partitions[partition].finished;
+        finished.reads >= work.reads && finished.writes >= work.writes
+    }
+
+    /// Removes up to `limit` of the reads that wait for `partition`. The reader must call it again
     /// until it returns none.
     pub(crate) fn take_reads(&mut self, partition: usize, limit: usize) -> Vec<Read> {
         let partition = &mut self.partitions[partition];

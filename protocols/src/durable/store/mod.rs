@@ -77,6 +77,12 @@ pub trait EntityStore: fmt::Debug + Send + Sync + 'static {
         16
     }
 
+    /// Returns the most bytes that the store keeps in this process, in caches and buffers. They
+    /// count toward the memory budget of the node. Default: 0.
+    fn buffer_size(&self) -> usize {
+        0
+    }
+
     /// Returns whether concurrent calls to [`write`](Self::write) usually take effect in the order
     /// in which they began. A shard then sends its next write before the last one is answered, and
     /// sends it again after a [`Gap`](Rejection::Gap). Default: `false`.
@@ -124,6 +130,9 @@ pub trait EntityStore: fmt::Debug + Send + Sync + 'static {
     ///
     /// To bound the size of the response, a store may return fewer records than requested. Only
     /// the first page must make progress: it has a record, or it is complete.
+    ///
+    /// Several calls can run at once. One that takes unusually long is dropped and repeated, so
+    /// dropping it should close its connection.
     fn read<'a>(&'a self, entity_type: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page>;
 }
 

@@ -10,11 +10,13 @@ use serde_bytes::ByteBuf;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::replicated_state::{Command, EntityStoreState, PreparedRead, Response};
+use super::replicated_state::{Command, EntityStoreState, MEMORY_SIZE, PreparedRead, Response};
 use super::space_alarm::{ALARM_DURATION, AlarmChange, KnownAlarm};
 use super::{EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture};
 use crate::journal::StorageError;
-use crate::replicated_log::{LogProxy, ProposeError, Query, ReplicatedLog, ReplicatedLogExt};
+use crate::replicated_log::{
+    LogProxy, MAX_RESIDENT_BYTES, ProposeError, Query, ReplicatedLog, ReplicatedLogExt,
+};
 
 /// The size limit of a command of the log, less the headers of a thousand shards.
 const MAX_WRITE_SIZE: usize = 1_000_000;
@@ -143,6 +145,10 @@ async fn clear_expired_alarm(store: Weak<Store>) {
 impl EntityStore for ReplicatedEntityStore {
     fn max_write_size(&self) -> usize {
         MAX_WRITE_SIZE
+    }
+
+    fn buffer_size(&self) -> usize {
+        MEMORY_SIZE + MAX_RESIDENT_BYTES
     }
 
     fn can_pipeline(&self) -> bool {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
 
 use super::bulk::{BulkRead, BulkWrite, Visit};
-use super::disk_map::{DiskMap, Excerpt, encode};
+use super::disk_map::{CACHE_SIZE, DiskMap, Excerpt, encode};
 use super::records::{FIRST_LASTING_KEY, FORMAT, encode_into};
 use super::space_alarm::{AlarmChange, SpaceAlarm};
 use super::{Owner, Page, Rejection, Scan, ShardWrite, TAIL, UNKNOWN_FORMAT, has_tail};
@@ -24,6 +24,9 @@ const MAX_READ_SIZE: usize = 2 << 20;
 /// The memory for the changes to each map. A larger buffer makes compaction rewrite less, but each
 /// snapshot contains it.
 const BUFFER_SIZE: usize = 8 << 20;
+
+/// The memory of a replica. Each of its two maps fills one buffer while it writes another.
+pub(super) const MEMORY_SIZE: usize = 2 * (2 * BUFFER_SIZE + CACHE_SIZE as usize);
 
 /// The replicated state machine behind [`ReplicatedEntityStore`](super::ReplicatedEntityStore). A
 /// replica keeps the records on disk.

@@ -1,4 +1,4 @@
-//! [`Loader`]: claims and loads the shards of one partition, and does the reads of their entities.
+//! [`Loader`]: claims and loads the shards of one partition.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -6,16 +6,16 @@ use std::sync::Arc;
 
 use futures::future::{join_all, select};
 
-use super::store_errors::{first_moved_shard, report_error, report_lost_writes};
+use super::reader::had_no_room;
+use super::store_errors::{first_moved_shard, report_error};
 use super::waiting::RETRY_DELAYS;
 use crate::durable::effects::Wakeup;
 use crate::durable::handle::{MAX_SCANS, NodeContext, OwnedShard, SharedEngine};
 use crate::durable::shard::feed::Feed;
 use crate::durable::shard::load::ShardLoad;
 use crate::durable::shard::state::Ownership;
-use crate::durable::shard::table::Read;
 use crate::durable::store::records::ShardKey;
-use crate::durable::store::{Owner, Page, Rejection, Scan};
+use crate::durable::store::{Owner, Rejection, Scan};
 use crate::durable::wire::Refusal;
 use crate::host::Retry;
 use crate::journal::StorageError;
@@ -45,12 +45,9 @@ impl Loader {
     fn node(&self) -> &NodeContext {
         &self.engine.node
     }
-}
 
-// Claims.
-impl Loader {
     /// Opens the shards that this node is assigned, and drops the others.
-    pub(crate) async fn run_claims(self) -> Infallible {
+    pub(crate) async fn run(self) -> Infallible {
         let mut retry = Retry::new(RETRY_DELAYS, &self.node().system);
         let mut has_checked_format = false;
 
@@ -226,68 +223,4 @@ impl Loader {
     fn unavailable(&self, action: &'static str, error: StorageError) -> Refusal {
         Refusal::Unavailable(report_error(&self.engine, action, error))
     }
-}
-
-// Reads.
-impl Loader {
-    /// Combines the reads that wait into few calls to the store.
-    pub(crate) async fn run_reads(self) -> Infallible {
-        loop {
-            let reads = self
-                .engine
-                .update(|engine| engine.take_reads(self.partition, MAX_SCANS));
-            if reads.is_empty() {
-                self.engine.woken(Wakeup::Reads(self.partition)).await;
-                // Lets the entities that are about to run join the call.
-                tokio::task::yield_now().await;
-                continue;
-            }
-
-            let split = reads.into_iter().map(|read| (read.scan, read.reply));
-            let (scans, replies): (Vec<_>, Vec<_>) = split.unzip();
-            let pages = self.node().store.read(self.engine.name(), &scans).await;
-
-            let reads = scans.into_iter().zip(replies);
-            let reads = reads.map(|(scan, reply)| Read { scan, reply });
-            match pages {
-                Ok(pages) => {
-                    for (read, page) in reads.zip(pages) {
-                        self.on_page(read, page);
-                    }
-                }
-                Err(error) => self.on_reads_failed(reads.collect(), error),
-            }
-        }
-    }
-
-    fn on_page(&self, read: Read, page: Page) {
-        let lacks_writes = Some(page.sequence) < read.scan.sequence;
-        if lacks_writes {
-            let gap = Rejection::Gap(page.sequence);
-            let text = report_lost_writes(&self.engine, "read", read.scan.shard, gap);
-            drop(read.reply.send(Err(Refusal::Unavailable(text))));
-        } else if had_no_room(&page) {
-            self.engine
-                .update(|engine| engine.repeat_read(self.partition, read));
-        } else {
-            drop(read.reply.send(Ok(page)));
-        }
-    }
-
-    fn on_reads_failed(&self, reads: Vec<Read>, error: StorageError) {
-        let first_moved = first_moved_shard(&error);
-        let refusal = self.unavailable("read", error);
-
-        let failed = self
-            .engine
-            .update(|engine| engine.on_reads_failed(self.partition, reads, first_moved, &refusal));
-        for read in failed {
-            drop(read.reply.send(Err(refusal.clone())));
-        }
-    }
-}
-
-/// Returns whether `page` must be read again, because the earlier ones have filled the response.
-fn had_no_room(page: &Page) -> bool {
-    page.records.is_empty() && page.has_more
 }

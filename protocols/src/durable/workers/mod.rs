@@ -13,6 +13,7 @@ pub(super) mod inbox;
 pub(super) mod loader;
 pub(super) mod permit_server;
 pub(super) mod permits;
+pub(super) mod reader;
 pub(super) mod sender;
 mod store_errors;
 pub(super) mod task_gate;

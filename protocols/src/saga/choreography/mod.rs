@@ -20,7 +20,6 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -331,9 +330,7 @@ async fn host_shared<E: DurableEntity>(
 fn unanswered(error: CommandError) -> SagaError {
     match error {
         CommandError::Invalid(error) => SagaError::Input(error),
-        CommandError::Overloaded(_) => SagaError::Overloaded {
-            retry_after: Duration::from_secs(1),
-        },
+        CommandError::Overloaded { retry_after, .. } => SagaError::Overloaded { retry_after },
         error => SagaError::Unavailable(error.to_string()),
     }
 }

@@ -2,6 +2,9 @@
 
 pub(crate) mod custom_store;
 mod growth;
+mod limited_store;
+mod memory;
+mod overload;
 mod partitions;
 mod space_alarm;
 mod store_calls;
@@ -54,11 +57,15 @@ async fn start_sharded_runtime(
     store: Arc<dyn EntityStore>,
     shard_count: u32,
 ) -> EntityRuntime {
+    EntityRuntime::new(system, &start_sharding(system, shard_count).await, store)
+}
+
+async fn start_sharding(system: &System, shard_count: u32) -> Sharding {
     let (node, log) = start_log(system, "shards", &MemoryDisk::default()).await;
     let config = ShardingConfig::default().shard_count(shard_count);
     let sharding = Sharding::builder(&node, "region").config(config);
     let sharding = sharding.coordinator_log(&log).start(system).await;
-    EntityRuntime::new(system, &sharding.expect("sharding starts"), store)
+    sharding.expect("sharding starts")
 }
 
 /// The disk of a node that is restarted with different releases of an entity.

@@ -100,9 +100,8 @@ fn only_growth_is_refused_and_waiting_work_resumes_when_the_alarm_ends() {
         for _ in 0..60 {
             for call in [ann.add(1), ann.forward(), tallies.get("cy").add_later()] {
                 let error = call.await.unwrap_err();
-                assert!(
-                    matches!(&error, CommandError::Overloaded(reason) if reason.contains("n2 is"))
-                );
+                assert!(matches!(&error, CommandError::Overloaded { reason, .. }
+                        if reason.contains("n2 is")));
             }
             sleep(30 * SECOND).await;
         }

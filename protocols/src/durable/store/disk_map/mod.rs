@@ -25,3 +25,4 @@ mod snapshot;
 mod tree;
 
 pub(crate) use map::{DiskMap, Excerpt, encode};
+pub(crate) use tree::CACHE_SIZE;

@@ -28,7 +28,7 @@ use crate::replicated_log::{Damage, SnapshotFile};
 
 /// The size of the block cache. It holds the indexes, and the page cache of the operating system
 /// serves the rest.
-const CACHE_SIZE: u64 = 8 << 20;
+pub(crate) const CACHE_SIZE: u64 = 8 << 20;
 
 const MAX_OPEN_FILES: usize = 128;
 

@@ -23,7 +23,7 @@ use crate::postgres_client::{
 };
 
 /// The size of a response after which a read adds no more records.
-const MAX_READ_SIZE: i64 = 4 << 20;
+pub(super) const MAX_READ_SIZE: i64 = 4 << 20;
 
 /// The most records in a page.
 const MAX_PAGE_LEN: usize = 1 << 15;

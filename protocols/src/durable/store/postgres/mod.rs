@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use greenroom::System;
 
-use self::database::Database;
+use self::database::{Database, MAX_READ_SIZE};
 use super::databases::Databases;
 use super::{EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture};
 use crate::journal::StorageError;
@@ -114,6 +114,11 @@ impl EntityStore for PostgresEntityStore {
     fn max_concurrent_writes(&self) -> usize {
         // One connection is left for reads.
         CONNECTIONS - 1
+    }
+
+    fn buffer_size(&self) -> usize {
+        // A connection keeps the buffers of its largest request and its largest response.
+        self.partitions.len() * CONNECTIONS * (MAX_WRITE_SIZE + MAX_READ_SIZE as usize)
     }
 
     fn partition_of(&self, shard: u32) -> usize {

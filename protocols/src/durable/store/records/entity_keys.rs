@@ -121,6 +121,11 @@ impl EntityKeys<'_> {
         self.key(REQUEST, &[])..self.key(PART, &[])
     }
 
+    /// Returns the keys of all records that begin with the entity's key.
+    pub(crate) fn all(self) -> Range<Vec<u8>> {
+        self.key(0, &[])..self.key(u8::MAX, &[])
+    }
+
     /// Returns the keys of the timers, the marks, the snapshot and the events.
     pub(crate) fn state(self) -> Range<Vec<u8>> {
         self.key(TIMER, &[])..self.key(INBOX, &[])

@@ -1,0 +1,101 @@
+//! [`Forecast`]: predicts the wait in a queue from the rate at which it has been served.
+
+use std::time::Duration;
+
+use greenroom_resilience::shed::CodelConfig;
+use greenroom_resilience::unstable::Codel;
+
+/// The shortest time over which the rate is measured. It spans several batches of most stores.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The weight of a sample relative to the next one. Calls end in batches, so one alone is far off.
+const SAMPLE_DECAY: f64 = 0.8;
+
+/// A queue stands once its wait has exceeded 100 ms in two samples in a row.
+const STANDING_QUEUE: CodelConfig =
+    CodelConfig::target(Duration::from_millis(100)).interval(SAMPLE_INTERVAL);
+
+/// Once a queue has refused a call, the share of their timeouts that calls may wait falls by this
+/// much per second. A full queue only helps with a burst, and leaves no time for a slow reply. The
+/// share falls slowly enough that a queue which drains after a burst refuses nothing.
+const SHARE_DECLINE: f64 = 0.05;
+
+const MIN_SHARE: f64 = 0.75;
+
+/// What is known about a queue since it was last empty. Each `now` is an uptime.
+#[derive(Debug)]
+pub(super) struct Forecast {
+    codel: Codel,
+    sample_start: Duration,
+    /// The calls that have been served in the current sample.
+    sample_count: u32,
+    /// The calls and the seconds of the earlier samples, weighted.
+    served: f64,
+    seconds: f64,
+    refusing_since: Option<Duration>,
+}
+
+impl Forecast {
+    pub(super) fn new(now: Duration) -> Self {
+        Self {
+            codel: Codel::new(STANDING_QUEUE),
+            sample_start: now,
+            sample_count: 0,
+            served: 0.0,
+            seconds: 0.0,
+            refusing_since: None,
+        }
+    }
+
+    pub(super) fn is_standing(&self) -> bool {
+        self.codel.is_overloaded()
+    }
+
+    /// Notes that a call has been served, and that `len` others remain.
+    pub(super) fn on_served(&mut self, now: Duration, len: usize) {
+        self.sample_count += 1;
+        let elapsed = now.saturating_sub(self.sample_start);
+        if elapsed < SAMPLE_INTERVAL {
+            return;
+        }
+
+        self.served = self.served * SAMPLE_DECAY + f64::from(self.sample_count);
+        self.seconds = self.seconds * SAMPLE_DECAY + elapsed.as_secs_f64();
+        self.sample_start = now;
+        self.sample_count = 0;
+
+        self.codel.observe(self.time_for(len), now);
+        if !self.is_standing() {
+            self.refusing_since = None;
+        }
+    }
+
+    /// Returns the time in which `count` calls are served. There must have been a sample.
+    pub(super) fn time_for(&self, count: usize) -> Duration {
+        debug_assert!(self.served > 0.0, "each sample ends with a served call");
+        Duration::from_secs_f64(self.seconds / self.served * count as f64)
+    }
+
+    /// Decides on a call that would be served as number `position`, and can wait for `patience`.
+    /// The error is the wait that it would have had.
+    pub(super) fn admit(
+        &mut self,
+        now: Duration,
+        position: usize,
+        patience: Duration,
+    ) -> Result<(), Duration> {
+        if !self.is_standing() {
+            return Ok(());
+        }
+
+        let refusing_for = now.saturating_sub(self.refusing_since.unwrap_or(now));
+        let share = (1.0 - SHARE_DECLINE * refusing_for.as_secs_f64()).max(MIN_SHARE);
+        let wait = self.time_for(position);
+        if wait.as_secs_f64() <= patience.as_secs_f64() * share {
+            return Ok(());
+        }
+
+        self.refusing_since.get_or_insert(now);
+        Err(wait)
+    }
+}

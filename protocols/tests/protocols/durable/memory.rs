@@ -1,0 +1,100 @@
+//! The memory budget of a node, and the entities that stay in memory without an actor.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use greenroom::durable::{CommandError, DurableConfig};
+use greenroom::testkit;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::SumCalls as _;
+use super::limited_store::{PadCalls as _, Rig, SECOND};
+
+const BUDGET: usize = 1 << 20;
+
+const MEMORY: &str = "greenroom_entity_memory_bytes";
+
+fn run(config: DurableConfig, scenario: impl AsyncFnOnce(&Rig)) {
+    testkit::run(1, async |system| {
+        scenario(&Rig::start(&system, BUDGET, config).await).await;
+    });
+}
+
+#[test]
+fn least_recently_used_states_of_any_type_leave_first() {
+    run(DurableConfig::default(), async |rig| {
+        rig.sums.get("old").add(1).await.unwrap();
+        for key in 0..100 {
+            rig.pads.get(&key).write("x".repeat(20_000)).await.unwrap();
+            rig.sums.get("busy").add(1).await.unwrap();
+            assert!(rig.metric(MEMORY, "states").await <= BUDGET / 2);
+        }
+        assert!(rig.metric(MEMORY, "states").await > BUDGET / 3);
+
+        rig.take_scans();
+        assert_eq!(rig.sums.get("busy").add(1).await, Ok(101));
+        assert_eq!(rig.pads.get(&98).count().await, Ok(1));
+        assert_eq!(rig.take_scans(), 0);
+
+        assert_eq!(rig.sums.get("old").add(1).await, Ok(2));
+        assert_eq!(rig.pads.get(&0).count().await, Ok(1));
+        assert_eq!(rig.take_scans(), 2);
+
+        // A state that exceeds the budget by itself stays while no other is used.
+        rig.pads.get(&0).write("x".repeat(600_000)).await.unwrap();
+        assert_eq!(rig.pads.get(&0).count().await, Ok(2));
+        assert_eq!(rig.take_scans(), 0);
+
+        sleep(Duration::from_secs(200)).await;
+        assert_eq!(rig.metric(MEMORY, "states").await, 0);
+    });
+}
+
+#[test]
+fn entity_without_an_actor_keeps_its_state_its_timers_and_its_subscribers() {
+    run(DurableConfig::default().max_active(2), async |rig| {
+        let write = |key| rig.pads.get(&key).write(String::new());
+        let mut updates = rig.pads.get(&0).subscribe();
+        updates.next().await.unwrap();
+        rig.pads.get(&1).remind(0, 10 * SECOND).await.unwrap();
+
+        for round in 1..=2 {
+            rig.take_scans();
+            for key in 2..500 {
+                assert_eq!(write(key).await, Ok(round));
+            }
+        }
+        assert_eq!(rig.take_scans(), 0);
+        assert!(rig.metric(MEMORY, "states").await < 500 * 300);
+
+        let update = timeout(10 * SECOND, updates.next()).await;
+        update.unwrap().unwrap();
+    });
+}
+
+#[test]
+fn calls_wait_for_a_stalled_store_only_as_far_as_they_fit() {
+    run(DurableConfig::default(), async |rig| {
+        rig.conditions.lock().busy_until = Instant::now() + 2 * SECOND;
+        let write = |key| rig.pads.get(&key).write("x".repeat(5_000));
+
+        let others = async {
+            sleep(SECOND).await;
+            let size = rig.metric(MEMORY, "calls").await;
+            assert!((BUDGET / 8..=BUDGET / 4).contains(&size), "{size}");
+            rig.sums.get("quiet").add(1).await
+        };
+        let (results, quiet) = tokio::join!(biased; join_all((0..200).map(write)), others);
+        assert_eq!(quiet, Ok(1));
+
+        let (answered, refused) = results.split_at(results.partition_point(Result::is_ok));
+        assert!(answered.len() > 20 && refused.len() > 100);
+        for result in refused {
+            let Err(CommandError::Overloaded { reason, .. }) = result else {
+                panic!("{result:?}");
+            };
+            assert!(reason.contains("memory.budget"), "{reason}");
+        }
+        assert_eq!(rig.metric(MEMORY, "calls").await, 0);
+    });
+}

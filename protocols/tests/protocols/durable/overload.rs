@@ -1,0 +1,255 @@
+//! What callers get when they offer more than the store or an entity can take.
+
+use std::time::Duration;
+
+use futures::future::{join, join_all, join3};
+use greenroom::Outcome;
+use greenroom::durable::{Call, CommandError, DurableConfig};
+use greenroom::testkit;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::SumCalls as _;
+use super::limited_store::{PadCalls as _, Rig, SECOND};
+
+/// The events or loads per second that the store takes.
+const CAPACITY: u32 = 50;
+
+fn run(scenario: impl AsyncFnOnce(&Rig)) {
+    testkit::run(1, async |system| {
+        scenario(&Rig::start(&system, 1 << 30, DurableConfig::default()).await).await;
+    });
+}
+
+/// Makes the store slow, once the pads below `loaded` are in memory.
+async fn limit_store(rig: &Rig, loaded: u32) {
+    join_all((0..loaded).map(|key| rig.pads.get(&key).count())).await;
+    rig.take_handled();
+    rig.conditions.lock().cost = SECOND / CAPACITY;
+}
+
+struct Ended {
+    began_at: Instant,
+    ended_at: Instant,
+    result: Result<u64, CommandError>,
+}
+
+async fn finish(call: Call<u64>) -> Ended {
+    let began_at = Instant::now();
+    let result = call.await;
+    Ended {
+        began_at,
+        ended_at: Instant::now(),
+        result,
+    }
+}
+
+/// Makes `rate` calls per second, without waiting for the earlier ones.
+async fn offer(rate: u32, seconds: u32, call: impl Fn(u32) -> Call<u64>) -> Vec<Ended> {
+    let start = Instant::now();
+    let mut callers = Vec::new();
+    for number in 0..rate * seconds {
+        sleep_until(start + SECOND * number / rate).await;
+        callers.push(tokio::spawn(finish(call(number))));
+    }
+
+    let ended = join_all(callers).await.into_iter();
+    ended.map(|ended| ended.expect("no panic")).collect()
+}
+
+fn failures(calls: &[Ended]) -> Vec<&CommandError> {
+    let results = calls.iter().map(|call| call.result.as_ref());
+    results.filter_map(Result::err).collect()
+}
+
+#[track_caller]
+fn assert_served(calls: &[Ended]) {
+    let failures = failures(calls);
+    assert_eq!(failures.first(), None, "{} failures", failures.len());
+}
+
+/// Checks that nearly all failures are immediate refusals, once the node has measured its rate.
+fn assert_refused_at_once(calls: &[Ended]) {
+    let measured_at = calls[0].began_at + 5 * SECOND;
+    let failed = calls.iter().filter(|call| call.result.is_err());
+    let failed = failed.filter(|call| call.began_at >= measured_at);
+
+    let is_refused_at_once = |call: &&Ended| match call.result {
+        Err(CommandError::Overloaded { retry_after, .. }) => {
+            assert!((SECOND / 10..60 * SECOND).contains(&retry_after));
+            call.ended_at == call.began_at
+        }
+        _ => false,
+    };
+    let (refused, others): (Vec<_>, Vec<_>) = failed.partition(is_refused_at_once);
+    assert!(others.len() * 10 < refused.len(), "{}", others.len());
+}
+
+#[test]
+fn saturated_store_keeps_its_goodput_and_recovers_at_once() {
+    for (factor, seconds, is_load) in [
+        (3, 20, false),
+        (10, 20, false),
+        (10, 1, false),
+        (3, 20, true),
+    ] {
+        run(async |rig| {
+            limit_store(rig, 200).await;
+            let call = |first: u32, number: u32| match is_load {
+                true => rig.pads.get(&(first + number)).count(),
+                false => rig.pads.get(&(number % 200)).write(String::new()),
+            };
+
+            let end = Instant::now() + seconds * SECOND;
+            let usual = offer(CAPACITY / 2, seconds + 15, |number| call(1_000, number));
+            let rate = factor * CAPACITY - CAPACITY / 2;
+            let burst = offer(rate, seconds, |number| call(10_000, number));
+            let (mut calls, burst) = join(usual, burst).await;
+            calls.extend(burst);
+
+            let (answered, failed): (Vec<_>, Vec<_>) =
+                calls.iter().partition(|call| call.result.is_ok());
+            let in_time = answered.iter().filter(|call| call.ended_at <= end).count();
+            assert!(in_time * 10 >= (9 * CAPACITY * (seconds - 1)) as usize);
+            assert!(failed.iter().all(|call| call.began_at < end + 2 * SECOND));
+            let wasted = rig.take_handled() - answered.len();
+            assert!(wasted * 20 <= answered.len(), "{wasted}");
+
+            let refused = rig.metric("greenroom_entity_calls_refused_total", "pads");
+            assert_eq!(refused.await + wasted, failed.len());
+            if seconds > 1 {
+                assert_refused_at_once(&calls);
+            }
+        });
+    }
+}
+
+#[test]
+fn burst_that_fits_within_its_timeouts_is_served() {
+    async fn burst(count: u32, call: impl Fn(u32) -> Call<u64>) -> Vec<Ended> {
+        join_all((0..count).map(|number| finish(call(number)))).await
+    }
+
+    run(async |rig| {
+        let wait = |key| rig.pads.get(&key).wait(4 * SECOND);
+        assert_served(&burst(2_000, wait).await);
+
+        let write = |key| rig.pads.get(&key).write(String::new());
+        rig.conditions.lock().latency = SECOND / 4;
+        assert_served(&burst(1_000, write).await);
+        assert_served(&burst(1_000, |_| write(0)).await);
+
+        rig.conditions.lock().latency = Duration::ZERO;
+        limit_store(rig, 0).await;
+        sleep(20 * SECOND).await;
+        assert_served(&burst(4 * CAPACITY + CAPACITY / 2, write).await);
+        assert_served(&burst(50 * CAPACITY, |key| write(key % 100).timeout(55 * SECOND)).await);
+
+        let calls = offer(CAPACITY * 11 / 10, 20, |number| write(number % 100)).await;
+        assert_served(&calls);
+    });
+}
+
+#[test]
+fn busy_key_starves_no_other_key_or_type_and_no_timer() {
+    // The first key is limited by the store, and the second by its handler.
+    for handler_time in [None, Some(SECOND / CAPACITY)] {
+        run(async |rig| {
+            rig.pads.get(&1).remind(2, SECOND).await.expect("a reply");
+            limit_store(rig, 1).await;
+
+            let call = |key| match handler_time {
+                None => rig.pads.get(&key).write(String::new()),
+                Some(duration) => rig.pads.get(&key).wait(duration),
+            };
+            let (busy, other_keys, other_type) = join3(
+                offer(5 * CAPACITY, 20, |_| call(0)),
+                offer(2, 20, |number| call(10 + number)),
+                offer(2, 20, |_| rig.sums.get("ann").add(1)),
+            )
+            .await;
+
+            assert!(busy.len() - failures(&busy).len() > 15 * CAPACITY as usize);
+            assert_refused_at_once(&busy);
+            assert_served(&other_keys);
+            assert_served(&other_type);
+            assert!(rig.pads.get(&2).count().await.expect("a reply") >= 10);
+        });
+    }
+}
+
+#[test]
+fn refusal_is_never_given_for_a_command_that_takes_effect() {
+    run(async |rig| {
+        limit_store(rig, 0).await;
+        rig.conditions.lock().failure_period = Some(9);
+        let write = |key| rig.pads.get(&key).write(String::new());
+        let calls = offer(3 * CAPACITY, 15, write).await;
+
+        rig.conditions.lock().cost = Duration::ZERO;
+        rig.conditions.lock().failure_period = None;
+        sleep(10 * SECOND).await;
+        assert!(!failures(&calls).is_empty());
+
+        for (key, call) in (0..).zip(&calls) {
+            let count = rig.pads.get(&key).count().await.expect("a reply");
+            match call.result.as_ref().map_err(CommandError::outcome) {
+                Ok(_) => assert_eq!(count, 1),
+                Err(Outcome::Refused) => assert_eq!(count, 0, "{:?}", call.result),
+                Err(_) => assert!(count <= 1),
+            }
+        }
+    });
+}
+
+#[test]
+fn short_stall_fails_no_call_and_delays_no_read_from_memory() {
+    run(async |rig| {
+        rig.pads.get(&0).count().await.expect("a reply");
+        rig.conditions.lock().busy_until = Instant::now() + 4 * SECOND;
+
+        let write = |number| rig.pads.get(&(1 + number)).write(String::new());
+        let read = |_| rig.pads.get(&0).count().timeout(SECOND / 10);
+        let (writes, reads) = join(offer(100, 8, write), offer(10, 8, read)).await;
+        assert_served(&writes);
+        assert_served(&reads);
+    });
+}
+
+#[test]
+fn command_whose_caller_has_left_is_dropped_before_its_load_and_its_handler() {
+    run(async |rig| {
+        rig.conditions.lock().busy_until = Instant::now() + 2 * SECOND;
+        rig.take_scans();
+
+        let write = |key| rig.pads.get(&key).write(String::new());
+        let calls = offer(10, 1, |key| write(key).timeout(SECOND / 2)).await;
+        assert_eq!(failures(&calls).len(), 10);
+
+        // The store has got three reads before the stall showed.
+        sleep(5 * SECOND).await;
+        assert_eq!((rig.take_scans(), rig.take_handled()), (3, 0));
+
+        // A handler that has begun is finished.
+        let wait = rig.pads.get(&0).wait(SECOND).timeout(SECOND / 2);
+        assert!(wait.await.is_err());
+        sleep(SECOND).await;
+        assert_eq!(rig.take_handled(), 1);
+    });
+}
+
+#[test]
+fn read_that_hangs_delays_only_its_own_entities_and_is_repeated() {
+    run(async |rig| {
+        rig.conditions.lock().hanging_reads = 1;
+        let calls = offer(10, 5, |key| rig.pads.get(&key).count()).await;
+        assert_served(&calls);
+
+        let is_slow = |call: &&Ended| call.ended_at - call.began_at > SECOND / 10;
+        assert_eq!(calls.iter().filter(is_slow).count(), 1);
+
+        // A store that is slower than the first timeout is usable all the same.
+        rig.conditions.lock().latency = 12 * SECOND;
+        let count = rig.pads.get(&100).count().timeout(40 * SECOND);
+        assert_eq!(count.await, Ok(0));
+    });
+}
