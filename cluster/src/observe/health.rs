@@ -46,7 +46,8 @@ async fn run_checks(cluster: Cluster) {
         let mut is_isolated = false;
         let mut lacks_only_lease = false;
         let mut broken_links = None;
-        if let Some(sharding) = cluster.backend().sharding() {
+        let sharding = cluster.backend().sharding();
+        if let Some(sharding) = sharding {
             let isolation = links.check_isolation(sharding, cluster.backend().registered_peers());
             is_isolated = isolation.is_some();
             problems.extend(isolation);
@@ -64,6 +65,10 @@ async fn run_checks(cluster: Cluster) {
             }
         }
 
+        if sharding.is_some_and(|sharding| !sharding.has_healthy_node()) {
+            tracker.forget_relapses();
+        }
+
         // A node that was paused has checked nothing in that time.
         let elapsed = checked_at.elapsed().min(config.interval + config.timeout);
         checked_at = Instant::now();
@@ -74,7 +79,7 @@ async fn run_checks(cluster: Cluster) {
             slow_until = checked_at + config.recovery_duration;
         }
 
-        if let Some(sharding) = cluster.backend().sharding() {
+        if let Some(sharding) = sharding {
             sharding.set_log_slow(tracked != Health::Healthy && checked_at < slow_until);
         }
 

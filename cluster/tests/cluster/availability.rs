@@ -446,6 +446,26 @@ fn problem_of_all_nodes_moves_nothing() {
 }
 
 #[test]
+fn stalls_of_all_nodes_delay_no_later_failover() {
+    three_nodes().run(0..1, async |sim| {
+        wait_until_balanced(sim).await;
+
+        let stalls = async {
+            // Each gap would let a node recover that doubles its wait every time, except the last.
+            for gap in [8, 13, 23, 8] {
+                let stall = |node| sim.inject_for(StoreUnreachable(node), 3 * SECOND);
+                join_all((0..3).map(stall)).await;
+                sleep(gap * SECOND).await;
+            }
+        };
+        Load::default().during(sim, stalls).await;
+
+        let target = ("greenroom.shards", 1);
+        check_gray_failure(sim, target, StoreUnreachable, "the entity store").await;
+    });
+}
+
+#[test]
 fn slow_disks_of_all_voters_move_nothing_to_a_learner() {
     let start = async |cluster: Cluster| {
         let store = cluster.log("kv").await.expect("start the log");

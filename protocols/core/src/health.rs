@@ -49,7 +49,7 @@ impl Health {
 ///
 /// The time of failed checks fills a leaky bucket, which passed ones drain at half that rate, so
 /// an intermittent problem counts too. The recovery duration doubles with each relapse, as in the
-/// route flap damping of BGP (RFC 2439).
+/// route flap damping of BGP (RFC 2439), until the relapses are [forgotten](Self::forget_relapses).
 ///
 /// ```
 /// use std::time::Duration;
@@ -89,6 +89,15 @@ impl HealthTracker {
             is_recovering: false,
             impairments: 0,
         }
+    }
+
+    /// Treats the latest impairment as the first, which undoes the doubling of the recovery
+    /// duration.
+    ///
+    /// Call it while no node is healthy. The longer wait keeps work on nodes that are more
+    /// reliable. Without any, it would only leave an impaired node with none to yield to.
+    pub fn forget_relapses(&mut self) {
+        self.impairments = self.impairments.min(1);
     }
 
     /// Records whether the checks that cover the last `elapsed` have passed, and returns the
@@ -141,13 +150,20 @@ mod tests {
     use super::*;
     use crate::test_support::ms;
 
-    /// Records one check per second, `x` if it fails, and returns the first letter of each health.
+    /// Records one check per second, and returns the first letter of each health. A check fails at
+    /// `x`. At `f`, it passes after the relapses are forgotten.
     fn track(checks: &str) -> String {
         let mut tracker = HealthTracker::new(ms(2_000), ms(5_000));
-        let letter = |check| match tracker.record(ms(1_000), check != 'x') {
-            Health::Healthy => 'H',
-            Health::Suspect => 's',
-            _ => 'I',
+        let letter = |check| {
+            if check == 'f' {
+                tracker.forget_relapses();
+            }
+
+            match tracker.record(ms(1_000), check != 'x') {
+                Health::Healthy => 'H',
+                Health::Suspect => 's',
+                _ => 'I',
+            }
         };
         checks.chars().map(letter).collect()
     }
@@ -164,6 +180,9 @@ mod tests {
             ("xx....x.....", "sIsssssssssH"),
             // A relapse doubles the wait.
             ("xx.....xx..........", "sIssssHsIsssssssssH"),
+            // Forgetting it leaves the usual wait, or ends one that has lasted longer.
+            ("xx.....xxf....", "sIssssHsIssssH"),
+            ("xx.....xx......f", "sIssssHsIssssssH"),
         ] {
             assert_eq!(track(checks), expected, "{checks}");
         }
