@@ -30,6 +30,7 @@ mod idle;
 mod isolation;
 mod leader_jobs;
 mod lease_change;
+mod lease_lapses;
 mod leases;
 mod ledger;
 mod metrics;

@@ -118,6 +118,10 @@ impl Sharding {
         self.routing.lease_expiry()
     }
 
+    pub(crate) fn lease_duration(&self) -> Duration {
+        self.routing.lease_duration()
+    }
+
     pub(crate) fn shard_count(&self) -> u32 {
         self.routing.config.values().shard_count
     }

@@ -295,6 +295,17 @@ impl RoutingTable {
         }
     }
 
+    /// Logs that the lease has ended at `expiry`. A large `noticed_after` shows a paused process.
+    fn log_lapse(&self, expiry: Duration) {
+        let noticed_after = self.started_at.elapsed().saturating_sub(expiry);
+        tracing::warn!(
+            node = self.node.name(),
+            ?noticed_after,
+            "the shard lease has expired, because this node was paused or got no renewal; its \
+             shards stand still until the next renewal, and may move to other nodes"
+        );
+    }
+
     /// Logs one line for each actor type, with the number of shards that each new owner receives.
     pub(super) fn log_assignment(&self, owners: &BTreeMap<String, BTreeMap<u32, MemberId>>) {
         for (actor_type, owners) in owners {
@@ -351,6 +362,7 @@ impl SharedRegion {
         let mut has_changed =
             region.lease_expiry() > old_expiry && routing.started_at.elapsed() >= old_expiry;
         let outputs: Vec<_> = std::iter::from_fn(|| region.poll_output()).collect();
+        let has_lapsed = outputs.contains(&RegionOutput::Evict);
         drop(region);
 
         for output in outputs {
@@ -378,6 +390,9 @@ impl SharedRegion {
         }
 
         drop(weak_routers);
+        if has_lapsed {
+            routing.log_lapse(old_expiry);
+        }
         if reason != old_reason {
             log_pause(reason);
         }

@@ -77,6 +77,26 @@ fn killed_leader_logs_the_election_the_failure_and_the_handoff_but_no_dead_lette
     });
 }
 
+#[test]
+fn paused_node_logs_the_lapse_of_its_lease_once() {
+    let lines = Logs::capture(Filter::AtLeast(Level::WARN));
+
+    Hosts::run(1, &NODES, async |hosts| {
+        hosts.start_all().await;
+        sleep(3 * SECOND).await;
+        let [_, follower, _] = hosts.by_role();
+        lines.clear();
+
+        hosts.world.pause(follower);
+        sleep(2 * SECOND).await;
+        hosts.world.resume(follower);
+        sleep(5 * SECOND).await;
+
+        let node = format!("node={follower:?}");
+        lines.assert_count(&["shard lease has expired", &node, "noticed_after"], 1);
+    });
+}
+
 struct Bell;
 
 #[actor(remote = "test/bell@1")]

@@ -241,8 +241,10 @@ impl<E: DurableEntity> EntityContext<E> {
     /// take turns. One node grants the permits for `max_concurrent` and `max_per_key`. A crash
     /// leaks none, and the limits hold during a partition:
     ///
-    /// - A node that loses its shard lease drops its attempts. The service may still be working on
-    ///   their requests.
+    /// - A node whose shard lease lapses stops polling its attempts. They continue if a renewal
+    ///   shows that their shards have not moved, and are otherwise dropped within one more lease
+    ///   duration. The service may still be working on their requests, and whatever an attempt has
+    ///   spawned keeps running meanwhile.
     /// - A node that only cannot reach the granting node finishes its attempts, keeps their
     ///   permits, and starts no task that needs one.
     /// - After the granting node has changed, no such task starts until the owners of all shards

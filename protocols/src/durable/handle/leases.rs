@@ -57,6 +57,17 @@ impl OwnedShard {
         Ok(())
     }
 
+    /// Waits until [`check_lease`](Self::check_lease) passes, which it never does after a move.
+    pub(crate) async fn leased(&self) {
+        loop {
+            let changed = self.engine.node.sharding.routes_changed();
+            if self.check_lease().is_ok() {
+                return;
+            }
+            changed.await;
+        }
+    }
+
     /// Returns whether this node has lost the shard, or is asked to give it up.
     pub(crate) fn is_leaving(&self) -> bool {
         let sharding = &self.engine.node.sharding;

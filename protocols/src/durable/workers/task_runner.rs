@@ -1,4 +1,12 @@
 //! [`TaskRunner`]: reads the stored tasks of one type, and attempts them.
+//!
+//! # Design
+//!
+//! An attempt is polled only under the lease of its shard. When that lapses, the attempt is
+//! *suspended*, because the next renewal may show that the shard has kept its epoch, and so has had
+//! no other owner. The attempt is dropped if the epoch has changed, or if no renewal arrives within
+//! one more lease duration. That time begins when the node notices the lapse, so a pause of any
+//! length does not use it up.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::convert::Infallible;
@@ -14,7 +22,7 @@ use futures::future::{AbortRegistration, Abortable, OptionFuture};
 use greenroom::codec::CodecError;
 use greenroom::panic::catch_panic;
 use greenroom_resilience::deadline::Deadline;
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::field::Empty;
 use tracing::{Span, info_span};
 
@@ -81,6 +89,38 @@ impl Attempt<'_> {
             Setback::NotStarted
         }
     }
+
+    /// Polls `call`, except while the lease is lapsed.
+    async fn run_under_lease(&self, mut call: AttemptFuture) -> Result<EncodedResult, Setback> {
+        loop {
+            let until_lapse = poll_fn(|cx| {
+                // Checked each time, because a paused process can get here before anything else.
+                if self.shard.check_lease().is_err() {
+                    return Poll::Ready(None);
+                }
+
+                self.has_started.store(true, Ordering::Relaxed);
+                self.span.in_scope(|| call.as_mut().poll(cx)).map(Some)
+            });
+            if let Some(result) = until_lapse.await {
+                return result.map_err(Setback::Failed);
+            }
+
+            // It has nothing to lose, and would count as an attempt if it timed out in the wait.
+            if !self.has_started.load(Ordering::Relaxed) {
+                return Err(Setback::NotStarted);
+            }
+            self.shard.leased().await;
+        }
+    }
+}
+
+/// A lease that has expired, and whose attempts are suspended.
+#[derive(Clone, Copy)]
+struct Lapse {
+    expiry: Instant,
+    /// When the attempts are dropped.
+    deadline: Instant,
 }
 
 /// Ends the jobs together with the entity type.
@@ -110,18 +150,37 @@ impl TaskRunner {
     pub(crate) async fn run(self: Arc<Self>) -> Infallible {
         let _guard = CloseOnDrop(&self.engine);
         let sharding = &self.engine.node.sharding;
+        let mut lapse = None;
 
         loop {
             let mut moved = pin!(sharding.routes_changed());
-            let mut expiry = pin!(sleep_until(sharding.lease_expiry()));
-
+            let expiry = sharding.lease_expiry();
             let epochs = sharding.owned_epochs(self.engine.name());
-            self.engine.update(|engine| engine.on_leases(&epochs));
+
+            // Read last, so that a lapse which has emptied `epochs` is not taken for a move.
+            let now = Instant::now();
+            lapse = (now >= expiry).then(|| {
+                let known = lapse.filter(|lapse: &Lapse| lapse.expiry == expiry);
+                let deadline = now + sharding.lease_duration();
+                known.unwrap_or(Lapse { expiry, deadline })
+            });
+
+            let suspension = lapse.filter(|lapse| now < lapse.deadline);
+            if suspension.is_none() {
+                self.engine.update(|engine| engine.on_leases(&epochs));
+            }
+
             let lease = if epochs.iter().any(Option::is_some) {
                 Lease::Held
             } else {
                 Lease::Lapsed
             };
+
+            let next_check = match lease {
+                Lease::Held => Some(expiry),
+                Lease::Lapsed => suspension.map(|lapse| lapse.deadline),
+            };
+            let mut check = pin!(OptionFuture::from(next_check.map(sleep_until)));
 
             // Until the leases may have changed.
             loop {
@@ -129,7 +188,7 @@ impl TaskRunner {
                 tokio::select! {
                     biased;
                     () = &mut moved => break,
-                    () = &mut expiry, if lease == Lease::Held => break,
+                    Some(()) = &mut check => break,
                     () = self.engine.woken(Wakeup::TaskRunner) => {}
                     Some(()) = OptionFuture::from(delay.map(sleep)) => {}
                 }
@@ -419,18 +478,8 @@ impl TaskRunner {
         }
 
         let call = (self.start_attempt)(attempt.task, argument);
-        let mut call = call.map_err(Setback::Undecodable)?;
-
-        let call = poll_fn(|cx| {
-            // Checked each time, because a paused process can get here before anything else.
-            if attempt.shard.check_lease().is_err() {
-                return Poll::Ready(Err(attempt.interruption()));
-            }
-
-            attempt.has_started.store(true, Ordering::Relaxed);
-            let polled = attempt.span.in_scope(|| call.as_mut().poll(cx));
-            polled.map_err(Setback::Failed)
-        });
+        let call = call.map_err(Setback::Undecodable)?;
+        let call = attempt.run_under_lease(call);
 
         let limit = attempt.kind.attempt_timeout;
         match timeout(limit, Deadline::after(limit).scope(call)).await {
