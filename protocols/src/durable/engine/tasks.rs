@@ -151,13 +151,17 @@ impl Engine {
             return begun;
         }
 
+        let partitions = self.settings.partitions.count();
         for change in &commit.task_changes {
             // A suspect must get its turn first.
             if let TaskChange::Stored(task) = change
                 && !task.is_suspect()
-                && self
-                    .tasks
-                    .try_take_slot(ownership, task.summary.queue_key(), now.wall)
+                && self.tasks.try_take_slot(
+                    ownership,
+                    task.summary.queue_key(),
+                    now.wall,
+                    partitions,
+                )
             {
                 begun.push(Arc::clone(task));
             }

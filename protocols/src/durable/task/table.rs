@@ -535,19 +535,24 @@ impl TaskTable {
 
     /// Takes a slot for a `task` that is not durable yet, if it need not wait. Returns whether it
     /// has. The caller must then pass the task to [`begin_new`](Self::begin_new).
+    ///
+    /// It keeps the slot for as long as its write fails. So if the store has several `partitions`,
+    /// half of the slots are left to durable tasks.
     pub(crate) fn try_take_slot(
         &mut self,
         ownership: Ownership,
         task: TaskKey<'_>,
         now: u64,
+        partitions: usize,
     ) -> bool {
+        let max_slots = self.max_running / partitions.min(2);
         let shard = self.shard(ownership);
         if task.position.due > now || !shard.is_some_and(|shard| shard.can_start(task.position)) {
             return false;
         }
 
         match self.kinds.get_mut(task.kind) {
-            Some(queue) if queue.has_spare_slot(self.max_running, now) => {
+            Some(queue) if queue.has_spare_slot(max_slots, now) => {
                 queue.slots += 1;
                 true
             }

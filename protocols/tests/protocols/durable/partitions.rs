@@ -4,7 +4,8 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::durable::{DurableConfig, FeedItem, Projection, Schedule};
+use futures::future::join_all;
+use greenroom::durable::{DurableConfig, FeedItem, Projection, Schedule, StepError, TaskOutcome};
 use greenroom::prelude::*;
 use greenroom::testkit;
 use greenroom::unstable::durable::store::{
@@ -200,4 +201,49 @@ fn partition_that_fails_or_hangs_holds_up_no_other() {
     for delay in [SECOND, 60 * SECOND] {
         testkit::run(1, async |system| check_outage(system, delay).await);
     }
+}
+
+struct Mailer;
+
+#[entity(name = "mailers", state = bool)]
+impl Mailer {
+    #[message]
+    fn order(&self, ctx: &mut EntityContext<Self>) {
+        ctx.run().mail().then().mailed();
+    }
+
+    #[task]
+    async fn mail(&self) -> Result<(), StepError> {
+        Ok(())
+    }
+
+    #[message]
+    fn mailed(&self, outcome: TaskOutcome<()>, ctx: &mut EntityContext<Self>) {
+        drop(outcome);
+        *ctx.state_mut() = true;
+    }
+
+    #[message]
+    fn has_mailed(&self, ctx: &mut EntityContext<Self>) -> bool {
+        *ctx.state()
+    }
+}
+
+#[test]
+fn tasks_whose_writes_fail_leave_slots_to_other_partitions() {
+    testkit::run(1, async |system| {
+        let store = Arc::new(Halves::default());
+        let runtime = start_sharded_runtime(&system, store.clone(), SHARDS).await;
+        let config = DurableConfig::default().max_running_tasks(4);
+        let mailers = runtime.start(config, |_| Mailer).await.unwrap();
+        let [healthy] = keys(&store, 0).map(|key| mailers.get(&key));
+        let [down] = keys(&store, 1).map(|key| mailers.get(&key));
+        assert_eq!(down.has_mailed().await, Ok(false));
+
+        *store.outage.lock() = Some(SECOND);
+        join_all((0..8).map(|_| down.order())).await;
+        healthy.order().await.unwrap();
+        sleep(SECOND).await;
+        assert_eq!(healthy.has_mailed().await, Ok(true));
+    });
 }
