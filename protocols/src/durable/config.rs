@@ -47,7 +47,7 @@ impl Default for DurableConfig {
         let delays = Duration::from_millis(150)..=Duration::from_secs(60);
         Self {
             passivate_after: Duration::from_secs(120),
-            max_active: 4_096,
+            max_active: 2_048,
             mailbox_capacity: 1_024,
             snapshot_interval: 100,
             event_retention: None,
@@ -79,7 +79,7 @@ impl DurableConfig {
 
     /// Sets the most entities that have an actor. The others stay in memory as their encoded
     /// states, as far as the node's memory budget allows, and the part of them that is not stored
-    /// is created again for their next command. A small budget lowers this limit. Default: 4,096.
+    /// is created again for their next command. A small budget lowers this limit. Default: 2,048.
     ///
     /// See `docs/protocols/overload.md#memory`.
     pub const fn max_active(mut self, count: usize) -> Self {

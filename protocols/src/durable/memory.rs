@@ -107,9 +107,10 @@ impl MemoryBudget {
         (share / type_count.max(1)).min(MAX_BUFFER_SIZE)
     }
 
-    /// Returns the most actors of one type, so that they leave room for the states.
-    pub(crate) fn max_actors(&self) -> usize {
-        (self.states.limit / 4 / ACTOR_SIZE).max(1)
+    /// Returns the most actors of a type that is started after `earlier_types` others. Actors
+    /// cannot be evicted. Each further type gets fewer, so that many leave room for the states.
+    pub(crate) fn max_actors(&self, earlier_types: usize) -> usize {
+        (self.states.limit / 8 / (earlier_types + 1) / ACTOR_SIZE).max(1)
     }
 
     pub(crate) fn add_cache(&self, cache: &Arc<impl Evict + 'static>) {

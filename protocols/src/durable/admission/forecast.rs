@@ -8,8 +8,13 @@ use greenroom_resilience::unstable::Codel;
 /// The shortest time over which the rate is measured. It spans several batches of most stores.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The weight of a sample relative to the next one. Calls end in batches, so one alone is far off.
-const SAMPLE_DECAY: f64 = 0.8;
+/// The weight that the earlier samples keep when one is added. Calls end in batches, so it takes
+/// several samples of a slow queue to know its rate. A fast one should soon show a change.
+const SLOW_DECAY: f64 = 0.8;
+const FAST_DECAY: f64 = 0.4;
+
+/// The calls in a sample from which a queue counts as fast.
+const FAST_SAMPLE_COUNT: u32 = 200;
 
 /// A queue stands once its wait has exceeded 100 ms in two samples in a row.
 const STANDING_QUEUE: CodelConfig =
@@ -59,8 +64,12 @@ impl Forecast {
             return;
         }
 
-        self.served = self.served * SAMPLE_DECAY + f64::from(self.sample_count);
-        self.seconds = self.seconds * SAMPLE_DECAY + elapsed.as_secs_f64();
+        let decay = match self.sample_count {
+            ..FAST_SAMPLE_COUNT => SLOW_DECAY,
+            _ => FAST_DECAY,
+        };
+        self.served = self.served * decay + f64::from(self.sample_count);
+        self.seconds = self.seconds * decay + elapsed.as_secs_f64();
         self.sample_start = now;
         self.sample_count = 0;
 

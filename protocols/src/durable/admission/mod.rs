@@ -19,6 +19,7 @@
 //! burst or of a stall predicts nothing.
 
 mod forecast;
+mod mailbox;
 mod table;
 mod window;
 

@@ -7,12 +7,16 @@ use smallvec::SmallVec;
 use smol_str::SmolStr;
 
 use super::forecast::Forecast;
+use super::mailbox::{Mailbox, SlowKeys};
 use super::window::{Round, Window};
 use crate::membership::MemberId;
 
-/// The part of the memory for calls that is closed to one which must wait, and also to one whose
-/// key has others. So a busy type leaves room for a quiet one, and a busy key too.
+/// The part of the memory for calls that is closed to a busy type, and the further part that is
+/// closed to a key which has calls already. That leaves room for the quiet ones.
 const MEMORY_RESERVE: f64 = 0.125;
+
+/// The number of keys with unanswered calls from which a type is busy, even if none of them waits.
+const BUSY_KEY_COUNT: usize = 16;
 
 /// A waiting call is refused if its wait is predicted to exceed its timeout by this factor. The
 /// first prediction is rough.
@@ -29,6 +33,15 @@ pub(crate) struct LaneId {
     pub(crate) partition: usize,
     /// So that reads from memory do not wait for writes.
     pub(crate) handler: &'static str,
+    /// So that patient callers do not build a queue which is too long for the others.
+    pub(crate) timeout_class: u32,
+}
+
+impl LaneId {
+    /// Returns 0 for a `timeout` below 8 s, and one more for each factor of four.
+    pub(crate) fn timeout_class(timeout: Duration) -> u32 {
+        (timeout.as_secs() / 2).max(1).ilog(4)
+    }
 }
 
 /// One attempt of a call.
@@ -71,8 +84,9 @@ pub(crate) enum End {
     Answered(Duration),
     /// It has got an error.
     Failed,
-    /// Its caller has left. The owner may still have it, so it keeps its place until a probe ends.
-    Abandoned,
+    /// Its caller has left at this uptime. The owner may still have it, so it keeps its place until
+    /// a probe ends.
+    Abandoned(Duration),
 }
 
 /// A call that waits. Pass it to [`AdmissionTable::redeem`] or [`AdmissionTable::cancel`].
@@ -106,6 +120,7 @@ pub(crate) struct AdmissionTable<W> {
     lanes: Vec<Lane>,
     /// Has an entry while a key has unanswered calls.
     keys: HashMap<SmolStr, KeyCalls<W>>,
+    slow_keys: SlowKeys,
     /// The tickets that have left their queues without a place, with the predicted waits.
     shed: BTreeMap<u64, Duration>,
     /// Numbers the tickets and the turns.
@@ -136,8 +151,14 @@ struct KeyCalls<W> {
     waiting: VecDeque<Waiter<W>>,
     /// That lane, and the key's number in its turns.
     turn: Option<(usize, u64)>,
-    /// It exists once the key has had two calls at a time.
-    forecast: Option<Box<Forecast>>,
+    mailbox: Mailbox,
+}
+
+impl<W> KeyCalls<W> {
+    /// Returns the number of calls that have left the queue.
+    fn sent(&self) -> usize {
+        self.open - self.waiting.len()
+    }
 }
 
 struct Waiter<W> {
@@ -166,6 +187,13 @@ impl Lane {
         self.is_overloaded = false;
     }
 
+    /// Returns the least time that a call needs which is sent now. The lane must be overloaded.
+    fn next_latency(&self) -> Duration {
+        // The mean lags behind a window that has shrunk.
+        let sent = self.open - self.waiting;
+        self.latency.min(self.forecast.time_for(sent))
+    }
+
     /// Returns how long a call may wait that has `remaining` time, and needs some once it is sent.
     fn patience(&self, remaining: Duration) -> Duration {
         remaining.saturating_sub(self.latency + self.latency / 4)
@@ -184,6 +212,7 @@ impl<W> Default for AdmissionTable<W> {
         Self {
             lanes: Vec::new(),
             keys: HashMap::new(),
+            slow_keys: SlowKeys::default(),
             shed: BTreeMap::new(),
             next_number: 0,
             wakeups: Wakeups::default(),
@@ -201,6 +230,7 @@ impl<W> AdmissionTable<W> {
         waiter: impl FnOnce() -> W,
     ) -> Decision {
         let Arrival { key, remaining, .. } = arrival;
+        let has_many_keys = self.keys.len() >= BUSY_KEY_COUNT;
         let calls = self.keys.get_mut(key);
         let index = match calls.as_ref().and_then(|calls| calls.turn) {
             Some((index, _)) => index,
@@ -213,7 +243,7 @@ impl<W> AdmissionTable<W> {
         }
         let must_wait = lane.waiting > 0 || !lane.window.has_room();
 
-        let reserves = u8::from(must_wait) + u8::from(calls.is_some());
+        let reserves = u8::from(must_wait || has_many_keys) + u8::from(calls.is_some());
         if arrival.memory_use >= 1.0 - MEMORY_RESERVE * f64::from(reserves) {
             return Decision::Refuse(Overload::Memory);
         }
@@ -228,9 +258,11 @@ impl<W> AdmissionTable<W> {
         }
 
         if let Some(calls) = calls {
-            let forecast = || Box::new(Forecast::new(now));
-            let forecast = calls.forecast.get_or_insert_with(forecast);
-            if let Err(wait) = forecast.admit(now, calls.open + 1, remaining) {
+            let position = calls.sent() + 1;
+            let admitted = calls.mailbox.admit(now, position, remaining);
+            let slow_keys = &mut self.slow_keys;
+            let admitted = admitted.and_then(|()| slow_keys.admit(now, key, position, remaining));
+            if let Err(wait) = admitted {
                 return Decision::Refuse(Overload::Key(wait));
             }
             calls.open += 1;
@@ -239,7 +271,7 @@ impl<W> AdmissionTable<W> {
                 open: 1,
                 waiting: VecDeque::new(),
                 turn: None,
-                forecast: None,
+                mailbox: Mailbox::default(),
             };
             self.keys.insert(key.clone(), calls);
         }
@@ -258,18 +290,20 @@ impl<W> AdmissionTable<W> {
         }
     }
 
-    /// Ends the wait of a call that has been woken.
+    /// Ends the wait of a call that was woken at `woken_at`.
     pub(crate) fn redeem(
         &mut self,
         now: Duration,
         key: &str,
         ticket: Ticket,
+        woken_at: Duration,
     ) -> Result<Slot, Overload> {
         let lane = &mut self.lanes[ticket.lane];
+        lane.window.on_scheduled(now.saturating_sub(woken_at));
 
         // A call that is sent too late costs as much as any other, and has an unknown outcome.
         let remaining = ticket.deadline.saturating_sub(now);
-        let is_late = lane.is_overloaded && lane.patience(remaining).is_zero();
+        let is_late = lane.is_overloaded && remaining <= lane.next_latency();
         let shed = self.shed.get(&ticket.number).copied();
         if let Some(wait) = shed.or(is_late.then_some(lane.latency)) {
             self.cancel(key, ticket);
@@ -278,9 +312,6 @@ impl<W> AdmissionTable<W> {
 
         lane.window.cancel_reservation();
         let round = lane.window.send();
-
-        lane.forecast.on_served(now, lane.waiting);
-        self.check_overload(now, ticket.lane);
 
         Ok(Slot {
             lane: ticket.lane,
@@ -303,26 +334,34 @@ impl<W> AdmissionTable<W> {
     #[expect(clippy::needless_pass_by_value, reason = "a slot is used once")]
     pub(crate) fn release(&mut self, key: &str, slot: Slot, end: End) {
         let lane = &mut self.lanes[slot.lane];
-        if !matches!(end, End::Abandoned) {
-            lane.window.release(slot.round);
+        let calls = self.keys.get_mut(key).expect("an open call has its key");
+        let others = calls.sent() - 1;
+
+        match end {
+            End::Answered(now) => {
+                let latency = now.saturating_sub(slot.sent_at);
+                lane.latency = (lane.latency * (LATENCY_SAMPLES - 1) + latency) / LATENCY_SAMPLES;
+                lane.window.release(slot.round);
+
+                calls.mailbox.on_answered(now, latency, others);
+                if let Some(service_time) = calls.mailbox.service_time() {
+                    self.slow_keys.on_answered(key, service_time);
+                }
+                self.on_served(now, slot.lane);
+            }
+            End::Failed => lane.window.release(slot.round),
+            End::Abandoned(now) => {
+                if let Some(service_time) = calls.mailbox.service_time().filter(|_| others > 0) {
+                    self.slow_keys.add(now, key, service_time);
+                }
+            }
         }
 
-        let End::Answered(now) = end else {
-            self.close(key, slot.lane);
-            return;
-        };
-        let latency = now.saturating_sub(slot.sent_at);
-        lane.latency = (lane.latency * (LATENCY_SAMPLES - 1) + latency) / LATENCY_SAMPLES;
-
-        if let Some(calls) = self.close(key, slot.lane)
-            && let Some(forecast) = &mut calls.forecast
-        {
-            forecast.on_served(now, calls.open);
-        }
+        self.close(key, slot.lane);
     }
 
-    /// Counts a call as ended, and passes its place on. Returns the other calls of its key.
-    fn close(&mut self, key: &str, lane: usize) -> Option<&mut KeyCalls<W>> {
+    /// Counts a call as ended, and passes its place on.
+    fn close(&mut self, key: &str, lane: usize) {
         self.lanes[lane].open -= 1;
         self.fill_window(lane);
 
@@ -330,9 +369,7 @@ impl<W> AdmissionTable<W> {
         calls.open -= 1;
         if calls.open == 0 {
             self.keys.remove(key);
-            return None;
         }
-        self.keys.get_mut(key)
     }
 
     pub(crate) fn take_wakeups(&mut self) -> Wakeups<W> {
@@ -341,6 +378,12 @@ impl<W> AdmissionTable<W> {
 
     pub(crate) fn waiting(&self) -> usize {
         self.lanes.iter().map(|lane| lane.waiting).sum()
+    }
+
+    /// Returns whether a call to `handler` is open or queued, or has a place reserved.
+    pub(crate) fn holds_calls_to(&self, handler: &str) -> bool {
+        let mut lanes = self.lanes.iter().filter(|lane| lane.id.handler == handler);
+        lanes.any(|lane| lane.open + lane.waiting + lane.window.reserved() > 0)
     }
 }
 
@@ -425,8 +468,14 @@ impl<W> AdmissionTable<W> {
         }
     }
 
-    fn check_overload(&mut self, now: Duration, index: usize) {
+    /// Counts an answer toward the rate of a lane. The rate of sending would follow the window.
+    fn on_served(&mut self, now: Duration, index: usize) {
         let lane = &mut self.lanes[index];
+        if lane.waiting == 0 {
+            return;
+        }
+
+        lane.forecast.on_served(now, lane.waiting);
         let was_overloaded = lane.is_overloaded;
         lane.is_overloaded = lane.forecast.is_standing() && lane.window.is_steady();
 
@@ -452,7 +501,7 @@ impl<W> AdmissionTable<W> {
             };
 
             let wait = lane.forecast.time_for(position);
-            let patience = lane.patience(waiter.deadline.saturating_sub(now));
+            let patience = waiter.deadline.saturating_sub(now + lane.next_latency());
             if wait.div_f64(HOPELESS_FACTOR) > patience {
                 hopeless.push((key.clone(), waiter.number, wait));
             } else {

@@ -35,6 +35,7 @@ impl Callers {
                 owner: None,
                 partition: rng.random_below(2) as usize,
                 handler: "",
+                timeout_class: 0,
             },
             key: &key,
             remaining: Duration::from_millis(rng.random_below(20_000)),
@@ -65,13 +66,13 @@ impl Callers {
                 return self.table.cancel(&key, ticket);
             }
             Stage::Waiting(ticket) => Stage::Waiting(ticket),
-            Stage::Woken(ticket) => match self.table.redeem(self.now, &key, ticket) {
+            Stage::Woken(ticket) => match self.table.redeem(self.now, &key, ticket, self.now) {
                 Ok(slot) => Stage::Sent(slot),
                 Err(_) => return self.coverage.add("late", 1),
             },
             Stage::Sent(slot) => {
                 let end = match is_cancelled {
-                    true => End::Abandoned,
+                    true => End::Abandoned(self.now),
                     false => End::Answered(self.now),
                 };
                 return self.table.release(&key, slot, end);

@@ -19,6 +19,13 @@ const MAX_EXTRA_LATENCY: Duration = Duration::from_millis(750);
 /// them, and must not wait much longer.
 const QUEUEING_TARGET: Duration = Duration::from_millis(50);
 
+/// The longest that a caller should wait for the CPU after it has got its place. A probe can miss
+/// that wait, because Tokio runs a few recently woken tasks ahead of a long backlog.
+const MAX_SCHEDULING_DELAY: Duration = Duration::from_millis(200);
+
+/// The size below which that wait no longer shrinks the window, because it has another cause.
+const MIN_SIZE_FOR_CPU: usize = 128;
+
 /// The time without a probe after which the size is halved. The next burst may be of other calls.
 const HALF_LIFE: Duration = Duration::from_secs(2);
 
@@ -40,6 +47,8 @@ pub(super) struct Window {
     /// The calls of earlier rounds have lost their places.
     first_counted_round: Round,
     lowest_latency: Duration,
+    /// The longest wait of a caller for the CPU since the last probe was answered.
+    scheduling_delay: Duration,
     phase: Phase,
 }
 
@@ -62,6 +71,7 @@ impl Window {
             round: 0,
             first_counted_round: 0,
             lowest_latency: Duration::MAX,
+            scheduling_delay: Duration::ZERO,
             phase: Phase::SlowStart,
         }
     }
@@ -93,12 +103,21 @@ impl Window {
         self.phase = Phase::SlowStart;
     }
 
+    pub(super) const fn reserved(&self) -> usize {
+        self.reserved
+    }
+
     pub(super) const fn reserve(&mut self) {
         self.reserved += 1;
     }
 
     pub(super) const fn cancel_reservation(&mut self) {
         self.reserved -= 1;
+    }
+
+    /// Notes that a caller has run `delay` after it was woken.
+    pub(super) fn on_scheduled(&mut self, delay: Duration) {
+        self.scheduling_delay = self.scheduling_delay.max(delay);
     }
 
     /// Gives a place to a call that is being sent.
@@ -131,16 +150,22 @@ impl Window {
             _ => self.lowest_latency.min(latency),
         };
 
-        if latency > self.target(SLOW_START_FACTOR) {
+        let scheduling_delay = std::mem::take(&mut self.scheduling_delay);
+        let lacks_cpu = scheduling_delay > MAX_SCHEDULING_DELAY && self.size > MIN_SIZE_FOR_CPU;
+        if lacks_cpu || latency > self.target(SLOW_START_FACTOR) {
             self.phase = Phase::Steady;
         }
 
-        let factor = match self.phase {
+        let mut factor = match self.phase {
             Phase::SlowStart => 2.0,
             Phase::Steady => self.target(STEADY_FACTOR).div_duration_f64(latency),
         };
-        let factor = factor.clamp(0.5, 2.0);
-        self.size = ((self.size as f64 * factor) as usize).max(MIN_SIZE);
+        if self.size > MIN_SIZE_FOR_CPU {
+            factor = factor.min(MAX_SCHEDULING_DELAY.div_duration_f64(scheduling_delay));
+        }
+
+        let size = self.size as f64 * factor.clamp(0.5, 2.0);
+        self.size = (size as usize).max(MIN_SIZE);
         self.resized_at = now;
     }
 

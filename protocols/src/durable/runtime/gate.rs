@@ -34,7 +34,8 @@ const MIN_RETRY_AFTER: Duration = Duration::from_millis(100);
 /// Why an attempt has timed out in a queue that is not being served.
 pub(super) const NO_ANSWER: &str = "its node or its store does not answer the earlier calls";
 
-type Table = AdmissionTable<oneshot::Sender<()>>;
+/// A waiter gets the uptime at which it was woken.
+type Table = AdmissionTable<oneshot::Sender<Duration>>;
 
 pub(crate) struct Gate {
     entity_type: &'static str,
@@ -80,6 +81,10 @@ impl Gate {
         self.table.lock().waiting()
     }
 
+    pub(super) fn holds_calls_to(&self, handler: &str) -> bool {
+        self.table.lock().holds_calls_to(handler)
+    }
+
     pub(super) fn refusals(&self) -> u64 {
         self.refusals.load(Ordering::Relaxed)
     }
@@ -102,7 +107,7 @@ impl Gate {
 
         for waiter in waiters {
             // A caller that has just left cancels its ticket.
-            _ = waiter.send(());
+            _ = waiter.send(self.started_at.elapsed());
         }
         if let Some(lane) = prober {
             let probes = Arc::clone(self).probe(runtime.clone(), lane);
@@ -189,12 +194,12 @@ impl<'a> Pass<'a> {
             return Ok(());
         };
 
-        let is_woken = Box::pin(timeout(remaining, woken)).await.is_ok();
+        let woken = Box::pin(timeout(remaining, woken)).await;
         let ticket = self.ticket.take().expect("a waiting call has a ticket");
         let now = self.gate.started_at.elapsed();
         let redeemed = self.gate.update(self.runtime, |table| {
-            if is_woken {
-                return table.redeem(now, self.key, ticket).map_err(Some);
+            if let Ok(Ok(woken_at)) = woken {
+                return table.redeem(now, self.key, ticket, woken_at).map_err(Some);
             }
 
             let is_overloaded = table.is_overloaded(&ticket);
@@ -214,7 +219,7 @@ impl<'a> Pass<'a> {
     fn arrive(
         &mut self,
         remaining: Duration,
-    ) -> Result<Option<oneshot::Receiver<()>>, CommandError> {
+    ) -> Result<Option<oneshot::Receiver<Duration>>, CommandError> {
         let node = self.runtime.node();
         let shard = node.sharding.shard_of(self.key);
         let is_first_attempt = self.charged == 0;
@@ -223,6 +228,7 @@ impl<'a> Pass<'a> {
                 owner: node.sharding.last_owner(self.demand.entity_type, shard),
                 partition: node.partitions.of_shard(shard),
                 handler: self.demand.handler,
+                timeout_class: LaneId::timeout_class(remaining),
             },
             key: self.key,
             remaining,
@@ -252,14 +258,10 @@ impl<'a> Pass<'a> {
         Ok(woken)
     }
 
-    /// Ends an attempt that its entity has handled.
-    pub(super) fn on_answered(&mut self) {
-        self.release(End::Answered(self.gate.started_at.elapsed()));
-    }
-
-    /// Ends the current attempt, if there is one.
-    pub(super) fn release(&mut self, end: End) {
+    /// Ends the current attempt, if there is one. `end` gets the uptime.
+    pub(super) fn release(&mut self, end: fn(Duration) -> End) {
         if let Some(slot) = self.slot.take() {
+            let end = end(self.gate.started_at.elapsed());
             let release = |table: &mut Table| table.release(self.key, slot, end);
             self.gate.update(self.runtime, release);
         }

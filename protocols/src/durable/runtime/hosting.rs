@@ -90,7 +90,8 @@ impl EntityRuntime {
 
         let config = engine.config();
         let capacity = config.mailbox_capacity;
-        let max_active = config.max_active.min(self.node().memory.max_actors());
+        let max_active = self.node().memory.max_actors(self.engines().len());
+        let max_active = max_active.min(config.max_active);
         let actors = self.sharding().sharded_actors_with(name, actor, |options| {
             options
                 .passivate_after(config.passivate_after)

@@ -4,6 +4,7 @@
 //! open calls of this process, and the polls of subscribers. The folders above add the public
 //! methods of the runtime.
 
+mod bursts;
 pub(super) mod gate;
 mod health;
 mod hosting;

@@ -173,7 +173,7 @@ impl Attempts<'_> {
         let result = attempt.await;
 
         if let (Some(pass), Ok(_)) = (&mut self.pass, &result) {
-            pass.on_answered();
+            pass.release(End::Answered);
         }
         result
     }
@@ -191,7 +191,7 @@ impl Attempts<'_> {
             pass.release(if has_timed_out {
                 End::Abandoned
             } else {
-                End::Failed
+                |_| End::Failed
             });
         }
 

@@ -47,7 +47,7 @@ impl EntityRuntime {
             let of_type = samples! {
                 /// Calls of this node that wait because their entities' nodes are busy.
                 "greenroom_entity_calls_waiting" => gate.waiting(),
-                /// Calls of this node that were refused because of an overload.
+                /// Attempts of calls that this node has refused because of an overload.
                 "greenroom_entity_calls_refused_total" => gate.refusals(),
             };
             samples.extend(with_label(of_type, "entity_type", name));

@@ -514,8 +514,14 @@ impl ShardTable {
         self.partitions[partition].finished.reads += count as u64;
     }
 
+    /// Returns the work that `partition` has been asked for, without the writes that keep failing.
     pub(crate) fn requested_work(&self, partition: usize) -> StoreWork {
-        self.partitions[partition].requested
+        let is_failing = |shard: &&Shard| shard.partition == partition && shard.error.is_some();
+        let failing = self.values().filter(is_failing);
+
+        let mut work = self.partitions[partition].requested;
+        work.writes -= failing.map(|shard| shard.batches.len() as u64).sum::<u64>();
+        work
     }
 
     /// Returns whether `partition` has done as much as `work`. Later reads and writes can stand in

@@ -4,8 +4,9 @@
 //!
 //! The reads that wait share one call to the store. Several calls can run, so that a slow one holds
 //! up only its own reads. A call that takes far longer than the recent ones is dropped, which
-//! closes its connection, and its reads are repeated. The timeout then doubles, in case the store
-//! is just slow.
+//! closes its connection, and its reads are repeated. In case the store is just slow, one call at a
+//! time then gets twice as long. The others keep their timeout, so they soon find a store that is
+//! back.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -34,6 +35,9 @@ const CALL_INTERVAL: Duration = Duration::from_millis(5);
 /// the time to report why it cannot connect.
 const MIN_TIMEOUT: Duration = Duration::from_millis(2_500);
 
+/// The longest that a call is given after others have timed out.
+const MAX_LONG_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// How many times as long as the last call the next one may take.
 const TIMEOUT_FACTOR: u32 = 4;
 
@@ -41,10 +45,21 @@ pub(crate) struct Reader {
     engine: Arc<SharedEngine>,
     partition: usize,
     timeout: Duration,
+    /// The timeout for one call, which exceeds `timeout` after calls have timed out.
+    long_timeout: Duration,
+    has_long_call: bool,
+}
+
+/// The time that a call to the store may take.
+#[derive(Clone, Copy)]
+enum Limit {
+    Usual(Duration),
+    Long(Duration),
 }
 
 /// A call to the store that has ended.
 struct Call {
+    limit: Limit,
     reads: Vec<Read>,
     /// `None` if it has timed out.
     pages: Option<Result<Vec<Page>, StorageError>>,
@@ -57,6 +72,8 @@ impl Reader {
             engine: Arc::clone(engine),
             partition,
             timeout: MIN_TIMEOUT,
+            long_timeout: Duration::ZERO,
+            has_long_call: false,
         }
     }
 
@@ -72,7 +89,7 @@ impl Reader {
             if may_call && let Some(reads) = self.take_reads(now) {
                 let is_full = reads.len() == MAX_SCANS;
                 next_call_at = if is_full { now } else { now + CALL_INTERVAL };
-                calls.push(call_store(&engine, reads, self.timeout));
+                calls.push(call_store(&engine, reads, self.next_limit()));
                 continue;
             }
 
@@ -90,6 +107,15 @@ impl Reader {
                 Woken::Timeout => {}
             }
         }
+    }
+
+    fn next_limit(&mut self) -> Limit {
+        if self.has_long_call || self.long_timeout <= self.timeout {
+            return Limit::Usual(self.timeout);
+        }
+
+        self.has_long_call = true;
+        Limit::Long(self.long_timeout)
     }
 
     /// Returns the reads for the next call, without those that nobody waits for any more.
@@ -112,15 +138,21 @@ impl Reader {
     }
 
     fn on_call_ended(&mut self, call: Call) {
+        if let Limit::Long(_) = call.limit {
+            self.has_long_call = false;
+        }
+
         match call.pages {
             Some(Ok(pages)) => {
                 let needed = call.duration * TIMEOUT_FACTOR;
                 self.timeout = needed.max(self.timeout / 2).max(MIN_TIMEOUT);
+                self.long_timeout = Duration::ZERO;
                 self.on_pages(call.reads, pages);
             }
             Some(Err(error)) => self.on_failed(call.reads, error),
             None => {
-                self.timeout = self.timeout.max(2 * call.duration);
+                let doubled = MAX_LONG_TIMEOUT.min(2 * call.duration);
+                self.long_timeout = self.long_timeout.max(doubled);
                 self.on_timed_out(call.reads, call.duration);
             }
         }
@@ -187,7 +219,7 @@ impl Reader {
     }
 }
 
-async fn call_store(engine: &SharedEngine, reads: Vec<Read>, limit: Duration) -> Call {
+async fn call_store(engine: &SharedEngine, reads: Vec<Read>, limit: Limit) -> Call {
     let split = reads
         .into_iter()
         .map(|read| (read.scan, (read.reply, read.deadline)));
@@ -195,7 +227,8 @@ async fn call_store(engine: &SharedEngine, reads: Vec<Read>, limit: Duration) ->
 
     let started_at = Instant::now();
     let pages = engine.node.store.read(engine.name(), &scans);
-    let pages = timeout(limit, pages).await.ok();
+    let (Limit::Usual(duration) | Limit::Long(duration)) = limit;
+    let pages = timeout(duration, pages).await.ok();
 
     let join = |(scan, (reply, deadline))| Read {
         scan,
@@ -203,6 +236,7 @@ async fn call_store(engine: &SharedEngine, reads: Vec<Read>, limit: Duration) ->
         deadline,
     };
     Call {
+        limit,
         reads: scans.into_iter().zip(callers).map(join).collect(),
         pages,
         duration: started_at.elapsed(),

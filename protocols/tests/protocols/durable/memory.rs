@@ -98,3 +98,20 @@ fn calls_wait_for_a_stalled_store_only_as_far_as_they_fit() {
         assert_eq!(rig.metric(MEMORY, "calls").await, 0);
     });
 }
+
+#[test]
+fn slow_handlers_of_one_type_leave_memory_for_the_calls_to_another() {
+    run(DurableConfig::default(), async |rig| {
+        for key in 0..200 {
+            tokio::spawn(rig.pads.get(&key).wait(4 * SECOND));
+            sleep(SECOND / 100).await;
+        }
+
+        assert!(
+            rig.metric("greenroom_entity_calls_refused_total", "pads")
+                .await
+                > 0
+        );
+        assert_eq!(rig.sums.get("quiet").add(1).await, Ok(1));
+    });
+}

@@ -110,7 +110,11 @@ fn saturated_store_keeps_its_goodput_and_recovers_at_once() {
                 calls.iter().partition(|call| call.result.is_ok());
             let in_time = answered.iter().filter(|call| call.ended_at <= end).count();
             assert!(in_time * 10 >= (9 * CAPACITY * (seconds - 1)) as usize);
-            assert!(failed.iter().all(|call| call.began_at < end + 2 * SECOND));
+
+            // It takes 3 s to measure a store that is this slow.
+            let recovered_at = end + (2 + 3_u32.saturating_sub(seconds)) * SECOND;
+            assert!(failed.iter().all(|call| call.began_at < recovered_at));
+
             let wasted = rig.take_handled() - answered.len();
             assert!(wasted * 20 <= answered.len(), "{wasted}");
 
@@ -175,6 +179,52 @@ fn busy_key_starves_no_other_key_or_type_and_no_timer() {
             assert!(rig.pads.get(&2).count().await.expect("a reply") >= 10);
         });
     }
+}
+
+#[test]
+fn entity_whose_handler_takes_much_of_the_timeout_keeps_answering() {
+    for (handler_millis, timeout, rate) in [(2_000, 5, 2), (400, 1, 8), (1_500, 5, 7)] {
+        run(async |rig| {
+            let handler_time = Duration::from_millis(handler_millis);
+            let wait = |_| {
+                rig.pads
+                    .get(&0)
+                    .wait(handler_time)
+                    .timeout(timeout * SECOND)
+            };
+            let calls = offer(rate, 60, wait).await;
+
+            let answered = (calls.len() - failures(&calls).len()) as u32;
+            assert!(handler_time * answered > 45 * SECOND, "{answered}");
+        });
+    }
+}
+
+#[test]
+fn light_traffic_is_not_taken_for_the_capacity_of_an_entity() {
+    run(async |rig| {
+        rig.conditions.lock().latency = SECOND / 4;
+        let write = |_| rig.pads.get(&0).write(String::new());
+        let burst = async {
+            sleep(10 * SECOND).await;
+            offer(300, 1, write).await
+        };
+
+        let (_, burst) = join(offer(5, 12, write), burst).await;
+        assert_served(&burst);
+    });
+}
+
+#[test]
+fn patient_callers_do_not_lock_out_the_others() {
+    run(async |rig| {
+        limit_store(rig, 200).await;
+        let write = |key| rig.pads.get(&key).write(String::new());
+        let import = |number| write(1 + number % 199).timeout(55 * SECOND);
+
+        let (_, others) = join(offer(3 * CAPACITY, 20, import), offer(1, 30, |_| write(0))).await;
+        assert_served(&others);
+    });
 }
 
 #[test]
@@ -246,6 +296,13 @@ fn read_that_hangs_delays_only_its_own_entities_and_is_repeated() {
 
         let is_slow = |call: &&Ended| call.ended_at - call.began_at > SECOND / 10;
         assert_eq!(calls.iter().filter(is_slow).count(), 1);
+
+        // However long all reads have hung, the store is soon used again.
+        rig.conditions.lock().hanging_reads = usize::MAX;
+        offer(2, 150, |key| rig.pads.get(&(1_000 + key)).count()).await;
+        rig.conditions.lock().hanging_reads = 0;
+        assert_eq!(rig.pads.get(&99).count().await, Ok(0));
+        sleep(60 * SECOND).await;
 
         // A store that is slower than the first timeout is usable all the same.
         rig.conditions.lock().latency = 12 * SECOND;
