@@ -20,13 +20,16 @@ use greenroom_protocols::journal::StorageError;
 use greenroom_protocols::replicated_log::Leadership;
 use greenroom_protocols::sharding::ShardLease;
 use parking_lot::Mutex;
-use tokio::sync::SetOnce;
+use tokio::sync::{Semaphore, SetOnce};
 use tokio::time::sleep;
 
 use crate::stored_types::Registered;
 
 /// How long a call to an unreachable store takes to fail. Lost packets cause no error at once.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long each read of a process takes while their rate is limited.
+pub(crate) const LIMITED_READ_TIME: Duration = Duration::from_millis(10);
 
 /// The last acknowledged write of a shard.
 #[derive(Clone, Copy, Default)]
@@ -101,6 +104,9 @@ struct Process {
     node: String,
     is_running: AtomicBool,
     is_store_unreachable: AtomicBool,
+    are_reads_limited: AtomicBool,
+    /// Has one permit, so that limited reads take turns.
+    read_turn: Semaphore,
     /// The components that it has started or retired, with their names.
     registered: Mutex<Vec<(String, Registered)>>,
     /// Returns whether it holds back an attempt to a durable entity.
@@ -122,6 +128,8 @@ impl Monitor {
                 node: node.to_owned(),
                 is_running: AtomicBool::new(true),
                 is_store_unreachable: AtomicBool::new(false),
+                are_reads_limited: AtomicBool::new(false),
+                read_turn: Semaphore::new(1),
                 interceptor: OnceLock::new(),
                 registered: Mutex::default(),
             }),
@@ -217,6 +225,12 @@ impl NodeMonitor {
             .store(is_unreachable, Ordering::Relaxed);
     }
 
+    pub(crate) fn set_reads_limited(&self, are_limited: bool) {
+        self.process
+            .are_reads_limited
+            .store(are_limited, Ordering::Relaxed);
+    }
+
     pub(crate) fn intercept_attempts(
         &self,
         interceptor: impl Fn(InterceptedAttempt) -> bool + Send + Sync + 'static,
@@ -234,6 +248,19 @@ impl NodeMonitor {
 
         sleep(STORE_TIMEOUT).await;
         Err(StorageError::new("the simulated store is unreachable"))
+    }
+
+    /// Waits until the store has had the time for `count` more reads, if their rate is limited.
+    async fn pace_reads(&self, count: usize) {
+        let are_limited = || self.process.are_reads_limited.load(Ordering::Relaxed);
+        if !are_limited() {
+            return;
+        }
+
+        let _turn = self.process.read_turn.acquire().await;
+        if are_limited() {
+            sleep(LIMITED_READ_TIME * count as u32).await;
+        }
     }
 
     /// Returns the observer of the entries that this node applies in the log `name`.
@@ -354,8 +381,8 @@ pub(crate) fn durable_entities(monitor: Option<NodeMonitor>, runtime: &EntityRun
     }
 }
 
-/// Makes `store` report a shard that is claimed without all its acknowledged writes, and fail while
-/// the node cannot reach it.
+/// Makes `store` report a shard that is claimed without all its acknowledged writes, fail while the
+/// node cannot reach it, and read slowly during a burst.
 pub(crate) fn entity_store(
     monitor: Option<&NodeMonitor>,
     store: Arc<dyn EntityStore>,
@@ -449,6 +476,7 @@ impl EntityStore for MonitoredEntityStore {
         let Self(store, node) = self;
         Box::pin(async move {
             node.reach_store().await?;
+            node.pace_reads(scans.len()).await;
             store.read(entity_type, scans).await
         })
     }

@@ -58,6 +58,12 @@ pub enum ClusterFault {
     /// The node's calls to the store of its durable entities and sagas fail after 5 s, as if it
     /// had lost the connection to a database. It still reaches the other nodes.
     StoreUnreachable(usize),
+    /// The node calls durable entities three times as fast as the cluster can answer, while the
+    /// store of each node does only 100 reads per second. The calls change nothing, and run no code
+    /// of the application.
+    ///
+    /// See `docs/cluster/simulation.md#bursts`.
+    Burst(usize),
     /// The node's wall clock steps forward by this much, and back when the fault is healed.
     ClockAhead(usize, Duration),
     /// The node's wall clock steps back by this much, and forward when the fault is healed.
@@ -156,9 +162,11 @@ impl ClusterFault {
         }
 
         // Many of these are too short to meet an attempt.
-        mix.with(4, |sampler| {
+        mix = mix.with(4, |sampler| {
             Self::LateAttempts(node(sampler), lateness(sampler))
-        })
+        });
+
+        mix.with(1, |sampler| Self::Burst(node(sampler)))
     }
 
     pub(super) fn nodes(&self) -> Vec<usize> {
@@ -168,6 +176,7 @@ impl ClusterFault {
             | Self::LongerTimeouts(node, _)
             | Self::Pause(node)
             | Self::StoreUnreachable(node)
+            | Self::Burst(node)
             | Self::Delay(node, _)
             | Self::LateAttempts(node, _)
             | Self::SlowDisk(node, _)
@@ -231,6 +240,7 @@ impl fmt::Display for ClusterFault {
             Self::Stop(node) => write!(f, "n{node} stops gracefully"),
             Self::LongerTimeouts(node, by) => write!(f, "n{node} has {by} times its timeouts"),
             Self::StoreUnreachable(node) => write!(f, "n{node} cannot reach its entity store"),
+            Self::Burst(node) => write!(f, "n{node} makes a burst of calls"),
             Self::Pause(node) => write!(f, "n{node} is paused"),
             Self::Upgrade(nodes) => write!(f, "upgrade of {}", names(nodes)),
             Self::Partition(side) => write!(f, "partition between {} and the rest", names(side)),

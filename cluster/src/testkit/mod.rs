@@ -3,6 +3,7 @@
 //! `greenroom::testkit` re-exports the stable items, and has an overview and an example. The guide
 //! is `docs/cluster/simulation.md` in the repository.
 
+mod bursts;
 mod fault;
 mod handler_events;
 mod late;

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{Either, LocalBoxFuture, join, join_all, pending, select};
+use futures::future::{Either, LocalBoxFuture, join_all, join3, pending, select};
 use greenroom::System;
 use greenroom::testkit::{Link, TestCluster};
 use greenroom_protocols::ConfigExt;
@@ -85,6 +85,8 @@ pub(super) struct Host {
     pub(super) disks: [MemoryDisk; 2],
     /// The attempts to durable entities that a fault holds back.
     pub(super) late: LateRequests,
+    /// Whether the node has made a burst since its recovery was last confirmed.
+    pub(super) must_recover: Cell<bool>,
     /// Where the [`TestCluster`] leaves each new process.
     booted: Rc<Cell<Option<System>>>,
     process: RefCell<Option<Process>>,
@@ -144,6 +146,7 @@ impl Nodes {
                 setup: RefCell::new(Rc::clone(&deployment.setup)),
                 disks: Default::default(),
                 late: LateRequests::default(),
+                must_recover: Cell::new(false),
                 booted: Rc::default(),
                 process: RefCell::default(),
             };
@@ -206,7 +209,7 @@ impl Nodes {
     /// Keeps all nodes running, except those that a fault keeps down. Never returns.
     pub(super) async fn supervise(&self) {
         let nodes = join_all((0..self.hosts.len()).map(|node| self.supervise_node(node)));
-        join(nodes, self.send_late_attempts()).await;
+        join3(nodes, self.send_late_attempts(), self.send_bursts()).await;
     }
 
     async fn supervise_node(&self, node: usize) {
@@ -461,6 +464,10 @@ impl Nodes {
             process.has_had_stalled_disk |= latency >= STALLING_LATENCY;
             let is_unreachable = faults.contains(&ClusterFault::StoreUnreachable(node));
             process.monitor.set_store_unreachable(is_unreachable);
+
+            let is_burst = |fault: &_| matches!(fault, ClusterFault::Burst(_));
+            let has_burst = faults.iter().any(is_burst);
+            process.monitor.set_reads_limited(has_burst);
         });
 
         let is_full = faults.contains(&ClusterFault::FullDisk(node));

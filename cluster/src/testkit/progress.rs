@@ -35,6 +35,7 @@ impl Nodes {
                 // First, because a request that arrives during the check can cause more work.
                 let late = self.late_requests();
                 unfinished = match self.unfinished(&mut timers_due_by).await {
+                    Ok(unfinished) if unfinished.is_empty() => self.unrecovered().await,
                     Ok(unfinished) => unfinished,
                     Err(error) => vec![format!("the cluster cannot be read: {error:#}")],
                 };

@@ -4,7 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::pin::pin;
 use std::time::Duration;
 
+use axum::response::IntoResponse;
 use futures::future::join_all;
+use greenroom::durable::CommandError;
 use greenroom::prelude::*;
 use greenroom::testkit::ClusterFault::Partition;
 use greenroom_cluster::{Cluster, ClusterExt};
@@ -268,6 +270,29 @@ async fn invalid_admission_config_changes_nothing() {
     let config = fixed_limit(1).max_wait(Duration::ZERO);
     assert_eq!(orders.set_admission(&config).unwrap_err().key(), "max_wait");
     assert_eq!(orders.admission().limit, 16);
+}
+
+#[test]
+fn overload_becomes_a_503_with_retry_after() {
+    for (millis, seconds) in [(0, "1"), (100, "1"), (2_000, "2"), (2_001, "3")] {
+        let retry_after = Duration::from_millis(millis);
+        let command = CommandError::Overloaded {
+            reason: "busy".to_owned(),
+            retry_after,
+        };
+        let saga = SagaError::Overloaded { retry_after };
+
+        // This is the conversion of `?` in a handler.
+        let results: [axum::response::Result<()>; 2] = [Err(command.into()), Err(saga.into())];
+        for response in results.map(IntoResponse::into_response) {
+            assert_eq!(response.status(), 503);
+            assert_eq!(response.headers()["retry-after"], seconds);
+        }
+    }
+
+    let outage = CommandError::Unavailable("no quorum".to_owned()).into_response();
+    assert_eq!(outage.status(), 503);
+    assert!(!outage.headers().contains_key("retry-after"));
 }
 
 /// A queue that drops only expired messages would handle each ask just as its caller times out.

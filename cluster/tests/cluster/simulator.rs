@@ -5,13 +5,15 @@ use std::convert::Infallible;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use futures::future::{join, join_all};
+use futures::FutureExt;
+use futures::future::{join, join_all, try_join_all};
 use greenroom::durable::Schedule;
 use greenroom::prelude::*;
 use greenroom::replicated_log::{KeyValue, KvCommand, ReplicatedLog};
 use greenroom::saga::{SagaDefinition, StepError};
 use greenroom::testkit::ClusterFault::*;
 use greenroom::testkit::{ExternalService, ServiceError, SimulatedCluster, Simulation};
+use greenroom::unstable::cluster::ClusterExt;
 use greenroom::unstable::journal::{JournalExt, WriteBatch};
 use greenroom::unstable::sim::FaultMix;
 use greenroom::unstable::testkit::SimulatedClusterExt;
@@ -284,6 +286,114 @@ fn random_faults_include_late_attempts_and_requests() {
         (has_late_attempt.get(), has_late_request.get()),
         (true, true)
     );
+}
+
+struct Sleeper;
+
+#[entity(name = "sleepers", state = u32)]
+impl Sleeper {
+    #[message]
+    async fn nap(&self, duration: Duration, padding: String) {
+        sleep(duration).await;
+        drop(padding);
+    }
+}
+
+fn sleepers(nodes: usize) -> Simulation<DurableEntities<Sleeper>> {
+    let setup = async |cluster: Cluster| cluster.durable::<Sleeper>(|_| Sleeper).await;
+    Simulation::new(nodes, setup)
+}
+
+async fn refused_calls(cluster: &Cluster) -> u64 {
+    let samples = &cluster.inspect().await.statistics["entity_runtimes"]["entities"];
+    let name = "greenroom_entity_calls_refused_total";
+    let refusals = samples.iter().filter(|sample| sample.name == name);
+    refusals.map(|sample| sample.value).sum()
+}
+
+#[test]
+fn burst_causes_refusals_but_no_election_and_no_shard_move() {
+    sleepers(3).run(0..1, async |sim| {
+        let cluster = sim.cluster(0).await;
+        let terms_and_owners = async || {
+            let info = cluster.inspect().await;
+            let terms = Vec::from_iter(info.replicas.values().map(|replica| replica.term));
+            (terms, info.shards["sleepers"].clone())
+        };
+
+        // The first nodes to start take all shards, and then pass some on.
+        sleep(6 * SECOND).await;
+        let before = terms_and_owners().await;
+
+        sim.inject_for(Burst(0), 5 * SECOND).await;
+        let refused = refused_calls(&cluster).await;
+        assert!((1_500..3_500).contains(&refused), "{refused} of 4,500");
+
+        // A node gets only 16 of these at a time, unless it answers the probes.
+        let sleepers = sim.node(0).await;
+        let nap = |key: u32| sleepers.get(&key.to_string()).nap(SECOND, String::new());
+        let naps = timeout(2 * SECOND, try_join_all((0..300).map(nap))).await;
+        assert!(matches!(naps, Ok(Ok(_))), "{naps:?}");
+
+        sim.settle().await;
+        assert_eq!(terms_and_owners().await, before);
+        let (_, owners) = before;
+        assert!(owners.contains(&Some("n1".to_owned())), "{owners:?}");
+    });
+}
+
+#[test]
+fn short_burst_leaves_nothing_behind() {
+    sleepers(1).run(0..1, async |sim| {
+        sim.inject_for(Burst(0), SECOND / 10).await;
+        assert_eq!(refused_calls(&sim.cluster(0).await).await, 0);
+    });
+}
+
+#[test]
+fn node_that_still_refuses_calls_after_a_burst_is_reported() {
+    let simulation = sleepers(1).configure(|_, builder| builder.toml("memory.budget = '64MiB'"));
+    let report = report(simulation.repeat_every(0), async |sim| {
+        sim.inject_for(Burst(0), SECOND / 10).await;
+
+        // The window shrinks again, so that some of the next calls must wait.
+        sleep(10 * SECOND).await;
+
+        // These fill the memory for calls that wait.
+        let system = sim.cluster(0).await.system().clone();
+        let sleepers = sim.node(0).await;
+        for key in 0..200 {
+            let sleeper = sleepers.get(&key.to_string());
+            let nap = sleeper.nap(60 * SECOND, "z".repeat(100_000));
+            system.spawn_task(nap.timeout(60 * SECOND).map(drop));
+        }
+        sleep(SECOND).await;
+    });
+    assert_contains(&report, &["n0 still refuses calls after a burst"]);
+}
+
+#[test]
+fn random_faults_include_bursts() {
+    let has_burst = Cell::new(false);
+    sleepers(1).repeat_every(0).run(0..8, async |sim| {
+        let watch = async {
+            for _ in 0..100 {
+                // The test makes no calls of its own.
+                let info = sim.cluster(0).await.inspect().await;
+                let kind = info.statistics.get("entity_runtimes");
+                let mut samples = kind.into_iter().flat_map(|kind| kind.values().flatten());
+                let has_calls = samples.any(|sample| sample.name.ends_with("calls_waiting"));
+                has_burst.update(|was_seen| was_seen || has_calls);
+                sleep(SECOND / 50).await;
+            }
+        };
+        _ = join(
+            sim.inject_random_faults(2 * SECOND),
+            timeout(2 * SECOND, watch),
+        )
+        .await;
+    });
+    assert!(has_burst.get());
 }
 
 struct Till;
