@@ -16,7 +16,7 @@ use crate::scale_out::server_cpu_seconds;
 use crate::testbed::{Layout, Testbed, share};
 use crate::workload::{Kind, Run, Workloads};
 
-const CALLERS: u64 = 64;
+pub const CALLERS: u64 = 64;
 
 const APPEND: Kind = Kind::Append(ACTIVE);
 
@@ -25,7 +25,7 @@ pub struct Options {
     /// The number of requests or ticks in each measurement. One caller makes a tenth of them.
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1_000..))]
     requests: u64,
-    /// The number of entities in `keys`, and of consumed or cancelled timers in `timers`.
+    /// The number of consumed or cancelled timers in `timers`.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     size: u64,
     /// The number of rounds. The table shows the medians.
@@ -34,8 +34,8 @@ pub struct Options {
 }
 
 /// A cluster that runs [`Workloads`].
-struct Meter {
-    testbed: Testbed,
+pub struct Meter {
+    pub testbed: Testbed,
     /// The number of the next request.
     next: Cell<u64>,
 }
@@ -43,8 +43,13 @@ struct Meter {
 impl Meter {
     /// Starts a cluster, and loads the entities of `kinds`.
     fn start(layout: Layout, kinds: &[Kind]) -> Result<Self, BoxError> {
+        Self::on(Testbed::start(layout)?, kinds)
+    }
+
+    /// Like [`start`](Self::start), on a cluster that is running.
+    pub fn on(testbed: Testbed, kinds: &[Kind]) -> Result<Self, BoxError> {
         let meter = Self {
-            testbed: Testbed::start(layout)?,
+            testbed,
             next: Cell::new(0),
         };
         let has_many_types = kinds.contains(&Kind::ManyTypes);
@@ -68,7 +73,7 @@ impl Meter {
             .try_for_each(|node| node.receive())
     }
 
-    fn run(&self, kind: Kind, count: u64, callers: u64) -> Result<(), BoxError> {
+    pub fn run(&self, kind: Kind, count: u64, callers: u64) -> Result<(), BoxError> {
         let first = self.next.replace(self.next.get() + count);
         let nodes = self.testbed.nodes.len();
         self.ask_all(|index| {
@@ -98,7 +103,7 @@ impl Meter {
     }
 
     /// Returns the cost of each of the `count` requests that `work` makes.
-    fn measure(
+    pub fn measure(
         &self,
         load: &str,
         count: u64,
@@ -132,7 +137,7 @@ impl Meter {
 }
 
 /// Adds the ratio of `column` to that of the first row.
-fn with_ratios(mut rows: Vec<Row>, column: &str) -> Vec<Row> {
+pub fn with_ratios(mut rows: Vec<Row>, column: &str) -> Vec<Row> {
     let base = report::number(&rows[0], column);
     for row in &mut rows {
         row.push(("ratio", json!(report::number(row, column) / base)));
@@ -249,17 +254,6 @@ pub fn commands(options: &Options) -> Result<Vec<Row>, BoxError> {
     }
 
     Ok(rows)
-}
-
-/// Compares commands to random entities among many with those among few, on the embedded store.
-pub fn keys(options: &Options) -> Result<Vec<Row>, BoxError> {
-    let meter = Meter::start(Layout::new(1, 0), &[])?;
-    meter.run(Kind::Append(options.size), options.size, 1_000)?;
-    let loads = [
-        ("few entities", Kind::RandomAppend(ACTIVE)),
-        ("many entities", Kind::RandomAppend(options.size)),
-    ];
-    meter.compare(options, &loads)
 }
 
 /// Compares the first ticks of timers with those after many were consumed or cancelled.

@@ -1,5 +1,7 @@
 //! [`Ledger`]: the entity of all cases, with its keys and events.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use bytes::Bytes;
 use greenroom::prelude::*;
 
@@ -12,12 +14,19 @@ pub const ACTIVE: u64 = 1_000;
 /// One short of the default interval between the snapshots of an entity.
 const EVENTS_PER_ENTITY: u64 = 99;
 
+/// How often this process has applied the first event of a ledger. For ledgers that exist and have
+/// no snapshot, that is the number of their loads.
+pub static LOADS: AtomicU64 = AtomicU64::new(0);
+
 /// An entity that stores each entry as an event, and counts them.
 pub struct Ledger;
 
 #[entity(pub, name = "ledgers", key = u64, state = u64, event = Bytes)]
 impl Ledger {
     fn apply(entries: &mut u64, _: &Bytes) {
+        if *entries == 0 {
+            LOADS.fetch_add(1, Ordering::Relaxed);
+        }
         *entries += 1;
     }
 

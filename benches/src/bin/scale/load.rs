@@ -17,6 +17,10 @@ use crate::ledger::{self, ACTIVE, Ledger, LedgerCalls as _};
 /// The time limit for what a node only waits for, generous enough for a debug build.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// The timeout of a call that may be slow. One above 60 s is deduplicated as if it had a request
+/// ID, after which each entity of its type costs more to load and to keep.
+pub const CALL_TIMEOUT: Duration = Duration::from_secs(55);
+
 /// A closed loop: each caller sends its next append as soon as it has a reply.
 #[derive(Serialize, Deserialize)]
 pub struct Load {
@@ -147,7 +151,7 @@ pub async fn count_events(
 ) -> Result<u64, BoxError> {
     let read = move |index| {
         let ledger = ledgers.get(&ledger::key(index));
-        async move { ledger.entries().timeout(WAIT_TIMEOUT).await }
+        async move { ledger.entries().timeout(CALL_TIMEOUT).await }
     };
     let counts = stream::iter(0..entities).map(read).buffer_unordered(256);
     let sum = counts.try_fold(0, |sum, count| async move { Ok(sum + count) });

@@ -3,13 +3,18 @@
 //!
 //! This crate's `services.md` has the method and results.
 
+mod baseline;
+mod callers;
 mod catch_up;
+mod cold;
 mod cost;
 #[cfg(feature = "simulator")]
 mod latency;
 mod ledger;
+mod link;
 mod load;
 mod node;
+mod overload;
 mod process;
 mod projection;
 mod report;
@@ -66,8 +71,12 @@ enum Command {
     Commands(cost::Options),
     /// Allocations per command.
     Allocations(cost::Options),
-    /// CPU time per command with random keys among many entities, against few.
-    Keys(cost::Options),
+    /// Goodput against offered load, beside hand-written services on the same PostgreSQL.
+    Overload(overload::Options),
+    /// CPU time per command with random keys among more entities than fit in memory, against few.
+    Cold(cold::Options),
+    /// The resident memory of an idle entity.
+    Idle(cold::IdleOptions),
     /// CPU time per tick after many timers were consumed or cancelled, against the first ticks.
     Timers(cost::Options),
     /// The latency of a command and of a restart, in virtual time.
@@ -97,7 +106,9 @@ fn main() -> Result<(), BoxError> {
         Command::Sql(options) => ("sql", cost::sql(&options)?),
         Command::Commands(options) => ("commands", cost::commands(&options)?),
         Command::Allocations(options) => ("allocations", cost::allocations(&options)?),
-        Command::Keys(options) => ("keys", cost::keys(&options)?),
+        Command::Overload(options) => ("overload", overload::run(&options)?),
+        Command::Cold(options) => ("cold", cold::run(&options)?),
+        Command::Idle(options) => ("idle", cold::idle(&options)?),
         Command::Timers(options) => ("timers", cost::timers(&options)?),
         #[cfg(feature = "simulator")]
         Command::Latency => ("latency", latency::run()),

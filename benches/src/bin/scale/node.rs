@@ -4,6 +4,7 @@ use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use greenroom::durable::DurableEntity as _;
 use greenroom::prelude::*;
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tracing_subscriber::filter::LevelFilter;
 
-use crate::ledger::Ledger;
+use crate::ledger::{LOADS, Ledger};
 use crate::load::{self, Load, Running};
 use crate::projection::Observer;
 use crate::restate;
@@ -39,6 +40,8 @@ pub enum Request {
     },
     /// Returns the number of events in this many ledgers.
     CountEvents(u64),
+    /// Returns [`LOADS`].
+    CountLoads,
     /// Starts the projection, and returns the seconds for a rebuild of this many events.
     Rebuild(u64),
     /// Runs an open loop, and returns the lag of the projection.
@@ -145,6 +148,7 @@ impl Node {
             Request::CountEvents(entities) => {
                 json!(load::count_events(ledgers.clone(), entities).await?)
             }
+            Request::CountLoads => json!(LOADS.load(Ordering::Relaxed)),
             Request::Rebuild(events) => json!(self.observer.rebuild(cluster, events).await?),
             Request::Sagas(work, numbers, callers) => {
                 let sagas = match &mut self.sagas {

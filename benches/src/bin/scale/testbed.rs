@@ -51,6 +51,8 @@ pub struct Testbed {
     ports: Vec<u16>,
     shards: usize,
     cluster_id: u8,
+    /// Further tables for the TOML document of each node.
+    settings: String,
     /// The number of the next append.
     next: u64,
     /// The number of ledgers that may have events.
@@ -62,6 +64,11 @@ pub struct Testbed {
 impl Testbed {
     /// Starts the databases and the nodes, and waits until they have settled.
     pub fn start(layout: Layout) -> Result<Self, BoxError> {
+        Self::start_with(layout, "")
+    }
+
+    /// Like [`start`](Self::start), and adds the TOML tables in `settings` to each node.
+    pub fn start_with(layout: Layout, settings: &str) -> Result<Self, BoxError> {
         let server =
             |_| Server::start_with_options("-c max_connections=300 -c max_prepared_transactions=1");
         let servers: Option<_> = (0..layout.databases).map(server).collect();
@@ -75,6 +82,7 @@ impl Testbed {
             hosts: layout.hosts,
             shards: SHARDS,
             cluster_id: 0,
+            settings: settings.to_owned(),
             ports: (24_000..32_000)
                 .filter(is_free)
                 .take(layout.nodes)
@@ -152,7 +160,7 @@ impl Testbed {
             }
         }
 
-        Ok(config)
+        Ok(config + &self.settings)
     }
 
     /// Waits until all nodes are ready, and each host has about its share of the shards.

@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::ledger::{self, ACTIVE, Ledger, LedgerCalls as _};
-use crate::load::WAIT_TIMEOUT;
+use crate::load::{CALL_TIMEOUT, WAIT_TIMEOUT};
 
 /// What a caller does for each number.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -265,7 +265,7 @@ impl Workloads {
             Kind::Projected => (self.projected)(key, event),
         };
 
-        call.timeout(Duration::from_secs(55)).await?;
+        call.timeout(CALL_TIMEOUT).await?;
         Ok(())
     }
 }
