@@ -22,6 +22,9 @@ const BUSY_KEY_COUNT: usize = 16;
 /// first prediction is rough.
 const HOPELESS_FACTOR: f64 = 1.25;
 
+/// How many times the mean latency a call should have left when it is sent.
+const LATENCY_MARGIN: f64 = 1.25;
+
 /// The number of calls over which their latency is averaged.
 const LATENCY_SAMPLES: u32 = 16;
 
@@ -187,16 +190,18 @@ impl Lane {
         self.is_overloaded = false;
     }
 
-    /// Returns the least time that a call needs which is sent now. The lane must be overloaded.
-    fn next_latency(&self) -> Duration {
+    /// Returns the time that a call should have left if it is sent now. The lane must be
+    /// overloaded.
+    fn needed_time(&self) -> Duration {
         // The mean lags behind a window that has shrunk.
         let sent = self.open - self.waiting;
-        self.latency.min(self.forecast.time_for(sent))
+        let latency = self.latency.min(self.forecast.time_for(sent));
+        latency.mul_f64(LATENCY_MARGIN)
     }
 
     /// Returns how long a call may wait that has `remaining` time, and needs some once it is sent.
     fn patience(&self, remaining: Duration) -> Duration {
-        remaining.saturating_sub(self.latency + self.latency / 4)
+        remaining.saturating_sub(self.latency.mul_f64(LATENCY_MARGIN))
     }
 
     /// Returns about as which number a new call is served whose key has `own` waiting ones.
@@ -303,7 +308,7 @@ impl<W> AdmissionTable<W> {
 
         // A call that is sent too late costs as much as any other, and has an unknown outcome.
         let remaining = ticket.deadline.saturating_sub(now);
-        let is_late = lane.is_overloaded && remaining <= lane.next_latency();
+        let is_late = lane.is_overloaded && remaining <= lane.needed_time();
         let shed = self.shed.get(&ticket.number).copied();
         if let Some(wait) = shed.or(is_late.then_some(lane.latency)) {
             self.cancel(key, ticket);
@@ -501,7 +506,7 @@ impl<W> AdmissionTable<W> {
             };
 
             let wait = lane.forecast.time_for(position);
-            let patience = waiter.deadline.saturating_sub(now + lane.next_latency());
+            let patience = waiter.deadline.saturating_sub(now + lane.needed_time());
             if wait.div_f64(HOPELESS_FACTOR) > patience {
                 hopeless.push((key.clone(), waiter.number, wait));
             } else {

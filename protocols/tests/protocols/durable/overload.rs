@@ -116,7 +116,11 @@ fn saturated_store_keeps_its_goodput_and_recovers_at_once() {
             assert!(failed.iter().all(|call| call.began_at < recovered_at));
 
             let wasted = rig.take_handled() - answered.len();
-            assert!(wasted * 20 <= answered.len(), "{wasted}");
+            assert!(
+                wasted * 20 <= answered.len(),
+                "{wasted} of {}",
+                answered.len()
+            );
 
             let refused = rig.metric("greenroom_entity_calls_refused_total", "pads");
             assert_eq!(refused.await + wasted, failed.len());
