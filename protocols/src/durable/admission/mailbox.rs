@@ -35,7 +35,7 @@ struct Answers {
 impl Mailbox {
     /// Notes an answer that has taken `latency`, and after which the entity has `len` other calls.
     pub(super) fn on_answered(&mut self, now: Duration, latency: Duration, len: usize) {
-        let answers = self.answers.get_or_insert(Answers {
+        let answers = self.answers.get_or_insert_with(|| Answers {
             last_at: now.saturating_sub(latency),
             lowest_latency: latency,
             service_time: latency,

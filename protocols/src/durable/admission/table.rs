@@ -310,7 +310,7 @@ impl<W> AdmissionTable<W> {
         let remaining = ticket.deadline.saturating_sub(now);
         let is_late = lane.is_overloaded && remaining <= lane.needed_time();
         let shed = self.shed.get(&ticket.number).copied();
-        if let Some(wait) = shed.or(is_late.then_some(lane.latency)) {
+        if let Some(wait) = shed.or_else(|| is_late.then_some(lane.latency)) {
             self.cancel(key, ticket);
             return Err(Overload::Owner(wait));
         }
