@@ -22,7 +22,8 @@ const STANDING_QUEUE: CodelConfig =
 
 /// Once a queue has refused a call, the share of their timeouts that calls may wait falls by this
 /// much per second. A full queue only helps with a burst, and leaves no time for a slow reply. The
-/// share falls slowly enough that a queue which drains after a burst refuses nothing.
+/// share is whole again once the burst has ended, or else each dip of the rate would refuse calls
+/// while the queue drains.
 const SHARE_DECLINE: f64 = 0.05;
 
 const MIN_SHARE: f64 = 0.75;
@@ -34,8 +35,11 @@ pub(super) struct Forecast {
     sample_start: Duration,
     /// The calls that have been served in the current sample.
     sample_count: u32,
+    /// The calls that have arrived at the standing queue in the current sample.
+    sample_arrivals: u32,
     /// The calls and the seconds of the earlier samples, weighted.
     served: f64,
+    arrived: f64,
     seconds: f64,
     refusing_since: Option<Duration>,
 }
@@ -46,7 +50,9 @@ impl Forecast {
             codel: Codel::new(STANDING_QUEUE),
             sample_start: now,
             sample_count: 0,
+            sample_arrivals: 0,
             served: 0.0,
+            arrived: 0.0,
             seconds: 0.0,
             refusing_since: None,
         }
@@ -69,12 +75,14 @@ impl Forecast {
             _ => FAST_DECAY,
         };
         self.served = self.served * decay + f64::from(self.sample_count);
+        self.arrived = self.arrived * decay + f64::from(self.sample_arrivals);
         self.seconds = self.seconds * decay + elapsed.as_secs_f64();
         self.sample_start = now;
         self.sample_count = 0;
+        self.sample_arrivals = 0;
 
         self.codel.observe(self.time_for(len), now);
-        if !self.is_standing() {
+        if !self.is_standing() || self.arrived < self.served {
             self.refusing_since = None;
         }
     }
@@ -97,6 +105,7 @@ impl Forecast {
             return Ok(());
         }
 
+        self.sample_arrivals = self.sample_arrivals.saturating_add(1);
         let refusing_for = now.saturating_sub(self.refusing_since.unwrap_or(now));
         let share = (1.0 - SHARE_DECLINE * refusing_for.as_secs_f64()).max(MIN_SHARE);
         let wait = self.time_for(position);
@@ -107,4 +116,35 @@ impl Forecast {
         self.refusing_since.get_or_insert(now);
         Err(wait)
     }
+}
+
+#[test]
+fn queue_that_drains_after_a_burst_refuses_nothing_although_its_rate_dips() {
+    const TICK: Duration = Duration::from_millis(1);
+    const BURST_END: Duration = Duration::from_secs(10);
+
+    let mut forecast = Forecast::new(Duration::ZERO);
+    let mut len = 0;
+    let mut last_refusal = Duration::ZERO;
+    for tick in 0..20_000 {
+        let now = TICK * tick;
+        let arrivals = if now < BURST_END { 30 } else { 6 };
+        for _ in 0..arrivals {
+            match forecast.admit(now, len + 1, Duration::from_secs(5)) {
+                Ok(()) => len += 1,
+                Err(_) => last_refusal = now,
+            }
+        }
+
+        // A busy CPU is a third slower in every third second.
+        let rate = if now.as_secs() % 3 == 0 { 7 } else { 10 };
+        for _ in 0..rate.min(len) {
+            len -= 1;
+            forecast.on_served(now, len);
+        }
+    }
+
+    let recovery = last_refusal.saturating_sub(BURST_END);
+    assert!(last_refusal > BURST_END / 2, "{last_refusal:?}");
+    assert!(recovery < Duration::from_secs(1), "{recovery:?}");
 }
