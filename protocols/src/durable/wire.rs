@@ -145,6 +145,10 @@ impl RemoteMessage for Request {
     const IS_LOSS_TOLERANT: bool = true;
 }
 
+/// The longest timeout of a call that is remembered in memory. A longer one is looked up in the
+/// store, like a caller's own request ID.
+pub(crate) const MAX_RESIDENT_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// One attempt of a call. The short names keep it small on the wire.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Command {
@@ -158,6 +162,9 @@ pub(crate) struct Command {
     /// The time until the caller gives up, in milliseconds.
     #[serde(rename = "t")]
     pub(crate) remaining: u64,
+    /// Whether the first attempt had more than [`MAX_RESIDENT_TIMEOUT`] left.
+    #[serde(rename = "l", default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_long: bool,
     #[serde(rename = "r")]
     pub(crate) identity: Identity,
     #[serde(rename = "p")]

@@ -26,7 +26,9 @@ use crate::durable::runtime::registered::MigrateReply;
 use crate::durable::runtime::resend::{Attempt, Target};
 use crate::durable::schedule::millis;
 use crate::durable::store::records::{StepOutcome, decode};
-use crate::durable::wire::{Command, DEFAULT_TIMEOUT, Identity, Request, StepAction, StepId};
+use crate::durable::wire::{
+    Command, DEFAULT_TIMEOUT, Identity, MAX_RESIDENT_TIMEOUT, Request, StepAction, StepId,
+};
 use crate::statistics::{Sample, Statistics};
 
 /// With the key of an entity, it fits into a key of the store.
@@ -296,6 +298,7 @@ impl Unsent {
 
         // All attempts belong to the call that the first one opens.
         let mut call = None;
+        let mut is_long = false;
         let command = |runtime: &EntityRuntime, attempt: Attempt, reply| {
             let call = call.get_or_insert_with(|| runtime.session().open(attempt.remaining));
             // An attempt that was refused as outdated can never take effect, so it does not count.
@@ -303,11 +306,13 @@ impl Unsent {
                 call.attempts += 1;
             }
 
+            is_long |= attempt.remaining > MAX_RESIDENT_TIMEOUT;
             let command = Command {
                 id: call.id,
                 finished: call.finished,
                 attempt: call.attempts,
                 remaining: millis(attempt.remaining).saturating_add(2),
+                is_long,
                 identity: identity.clone().unwrap_or(Identity::Call(attempt.epoch)),
                 payload: payload.clone(),
             };

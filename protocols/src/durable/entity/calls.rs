@@ -12,18 +12,13 @@ use super::definition::Output;
 use super::handler::Origin;
 use super::request_filter::RequestFilter;
 use crate::durable::engine::Counter;
-use crate::durable::schedule::millis;
 use crate::durable::shard::commit::Commit;
 use crate::durable::shard::state::{StoredReply, find_reply};
 use crate::durable::store::Page;
 use crate::durable::store::records::{CallId, EntityKeys, ShardKey, StoredRequest, decode, encode};
 use crate::durable::wire::{Command, Identity, Refusal, Response, caller_left};
 
-/// The longest timeout of a call that is remembered in memory. A longer one is looked up in the
-/// store, like a caller's own request ID.
-const MAX_RESIDENT_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// How much longer than its timeout such a call is stored, because the wall clocks can differ.
+/// How much longer than its timeout a long call is stored, because the wall clocks can differ.
 const CLOCK_MARGIN: Duration = Duration::from_secs(60);
 
 impl EntityActor {
@@ -56,8 +51,7 @@ impl EntityActor {
             }
             Identity::Request(id) => Some(keys.request(id.as_bytes())),
             Identity::Call(known) if *known < epoch => return Err(Refusal::Outdated(epoch)),
-            // An earlier attempt had more time left, and may have taken this path.
-            Identity::Call(_) if !is_resident(command) || command.attempt > 1 => {
+            Identity::Call(_) if command.is_long => {
                 // No text starts with this byte.
                 Some(keys.request(&[&[0xff][..], &encode(&command.id)].concat()))
             }
@@ -103,7 +97,7 @@ impl EntityActor {
                 (key, &command.payload[..], retention)
             }
             // Nothing in memory would stop an earlier attempt of a call that lasts this long.
-            (_, Some(key)) if !is_resident(command) && (has_changes || command.attempt > 1) => {
+            (_, Some(key)) if command.is_long && (has_changes || command.attempt > 1) => {
                 (key, &[][..], remaining.saturating_add(CLOCK_MARGIN))
             }
             _ if has_changes => {
@@ -130,8 +124,7 @@ impl EntityActor {
     ) -> Result<Option<Bytes>, Refusal> {
         let engine = &self.host.engine;
         let ownership = self.shard.ownership;
-        let is_resident = is_resident(command);
-        let remaining = is_resident.then(|| Duration::from_millis(command.remaining));
+        let remaining = (!command.is_long).then(|| Duration::from_millis(command.remaining));
         let uptime = engine.uptime();
         let has_reply =
             engine.update(|engine| engine.check_call(uptime, ownership, command, remaining))?;
@@ -141,10 +134,6 @@ impl EntityActor {
 
         let stored = match key {
             None => None,
-            // A resent call is rare, and stores no such record.
-            Some(key) if is_resident && command.request_id().is_none() => {
-                self.shard.get(key.clone()).await?
-            }
             Some(key) => Box::pin(self.find_request(key)).await?,
         };
         let Some(stored) = stored else {
@@ -231,9 +220,4 @@ impl EntityActor {
             filter.add_page(&page);
         }
     }
-}
-
-/// Returns whether the timeout of `command` is short enough to remember the call in memory.
-fn is_resident(command: &Command) -> bool {
-    command.remaining <= millis(MAX_RESIDENT_TIMEOUT)
 }

@@ -60,6 +60,8 @@ pub(super) struct Pass<'a> {
     gate: Arc<Gate>,
     key: &'a SmolStr,
     demand: Demand,
+    /// That of the whole call. With its remaining time, a resend would get a second window.
+    timeout_class: u32,
     /// The bytes that count toward the budget, from the first attempt on.
     charged: usize,
     ticket: Option<Ticket>,
@@ -175,12 +177,18 @@ impl Gate {
 }
 
 impl<'a> Pass<'a> {
-    pub(super) fn new(runtime: &'a EntityRuntime, key: &'a SmolStr, demand: Demand) -> Self {
+    pub(super) fn new(
+        runtime: &'a EntityRuntime,
+        key: &'a SmolStr,
+        demand: Demand,
+        timeout: Duration,
+    ) -> Self {
         Self {
             runtime,
             gate: runtime.gate(demand.entity_type),
             key,
             demand,
+            timeout_class: LaneId::timeout_class(timeout),
             charged: 0,
             ticket: None,
             slot: None,
@@ -228,7 +236,7 @@ impl<'a> Pass<'a> {
                 owner: node.sharding.last_owner(self.demand.entity_type, shard),
                 partition: node.partitions.of_shard(shard),
                 handler: self.demand.handler,
-                timeout_class: LaneId::timeout_class(remaining),
+                timeout_class: self.timeout_class,
             },
             key: self.key,
             remaining,

@@ -88,7 +88,7 @@ impl Target {
             runtime,
             entity_type,
             key,
-            pass: demand.map(|demand| Pass::new(runtime, key, demand)),
+            pass: demand.map(|demand| Pass::new(runtime, key, demand, timeout)),
             started_at: Instant::now(),
             timeout,
             next: Attempt {

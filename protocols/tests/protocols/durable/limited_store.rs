@@ -27,6 +27,8 @@ pub(super) struct Conditions {
     pub(super) latency: Duration,
     /// The store does nothing until then.
     pub(super) busy_until: Instant,
+    /// Reads fail at once until then.
+    pub(super) failing_until: Instant,
     /// The number of reads that will never be answered.
     pub(super) hanging_reads: usize,
     /// Each write with a multiple of this number is applied, but fails.
@@ -93,6 +95,11 @@ impl EntityStore for LimitedStore {
 
     fn read<'a>(&'a self, name: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page> {
         let mut conditions = self.conditions.lock();
+        if Instant::now() < conditions.failing_until {
+            let error = StorageError::new("the connection is refused");
+            return Box::pin(std::future::ready(Err(error)));
+        }
+
         conditions.scans += scans.len();
         if conditions.hanging_reads > 0 {
             conditions.hanging_reads -= 1;
@@ -123,6 +130,17 @@ impl Pad {
     fn write(&self, text: String, ctx: &mut EntityContext<Self>) -> u64 {
         self.handled.fetch_add(1, Ordering::Relaxed);
         ctx.persist(text).0
+    }
+
+    /// Writes much more than its command has.
+    #[message]
+    fn fill(&self, size: usize, ctx: &mut EntityContext<Self>) -> u64 {
+        self.write("x".repeat(size), ctx)
+    }
+
+    #[message]
+    fn mail(&self, to: u32, size: usize, ctx: &mut EntityContext<Self>) {
+        ctx.send::<Self>(&to).write("x".repeat(size));
     }
 
     #[message]
@@ -170,6 +188,7 @@ impl Rig {
             cost: Duration::ZERO,
             latency: Duration::from_millis(2),
             busy_until: Instant::now(),
+            failing_until: Instant::now(),
             hanging_reads: 0,
             failure_period: None,
             writes: 0,

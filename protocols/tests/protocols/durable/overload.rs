@@ -256,6 +256,24 @@ fn refusal_is_never_given_for_a_command_that_takes_effect() {
 }
 
 #[test]
+fn resends_after_an_outage_do_not_add_to_an_overload() {
+    run(async |rig| {
+        limit_store(rig, 0).await;
+        rig.take_scans();
+
+        // Each of these calls is sent many times. When the store is back, most no longer fit.
+        rig.conditions.lock().failing_until = Instant::now() + 3 * SECOND;
+        let read = |key| rig.pads.get(&key).count().timeout(20 * SECOND);
+        let calls = offer(20 * CAPACITY, 3, read).await;
+
+        let answered = calls.len() - failures(&calls).len();
+        let wasted = rig.take_scans() - answered;
+        assert!(answered >= 17 * CAPACITY as usize, "{answered}");
+        assert!(wasted * 10 <= answered, "{wasted} of {answered}");
+    });
+}
+
+#[test]
 fn short_stall_fails_no_call_and_delays_no_read_from_memory() {
     run(async |rig| {
         rig.pads.get(&0).count().await.expect("a reply");
