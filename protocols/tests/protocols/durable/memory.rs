@@ -100,6 +100,42 @@ fn calls_wait_for_a_stalled_store_only_as_far_as_they_fit() {
 }
 
 #[test]
+fn writes_wait_for_a_stalled_store_only_as_far_as_they_fit() {
+    run(DurableConfig::default(), async |rig| {
+        join_all((0..16).map(|key| rig.pads.get(&key).count())).await;
+        rig.conditions.lock().busy_until = Instant::now() + 2 * SECOND;
+
+        let writes = join_all((0..16).map(|key| rig.pads.get(&key).fill(20_000)));
+        let measure = async {
+            sleep(SECOND).await;
+            rig.metric(MEMORY, "writes").await
+        };
+        let (results, size) = tokio::join!(biased; writes, measure);
+
+        assert!((BUDGET / 32..=BUDGET / 8).contains(&size), "{size}");
+        assert_eq!(results, vec![Ok(1); 16]);
+        assert_eq!(rig.metric(MEMORY, "writes").await, 0);
+    });
+}
+
+#[test]
+fn messages_to_a_busy_entity_stay_in_memory_only_as_far_as_they_fit() {
+    run(DurableConfig::default(), async |rig| {
+        tokio::spawn(rig.pads.get(&0).wait(4 * SECOND));
+        for _ in 0..40 {
+            rig.pads.get(&1).mail(0, 10_000).await.unwrap();
+        }
+
+        let size = rig.metric(MEMORY, "messages").await;
+        assert!((BUDGET / 32..=BUDGET / 8).contains(&size), "{size}");
+
+        sleep(20 * SECOND).await;
+        assert_eq!(rig.pads.get(&0).count().await, Ok(40));
+        assert_eq!(rig.metric(MEMORY, "messages").await, 0);
+    });
+}
+
+#[test]
 fn slow_handlers_of_one_type_leave_memory_for_the_calls_to_another() {
     run(DurableConfig::default(), async |rig| {
         for key in 0..200 {
