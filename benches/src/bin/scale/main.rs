@@ -8,6 +8,7 @@ mod callers;
 mod catch_up;
 mod cold;
 mod cost;
+mod cpu_overload;
 #[cfg(feature = "simulator")]
 mod latency;
 mod ledger;
@@ -73,6 +74,8 @@ enum Command {
     Allocations(cost::Options),
     /// Goodput against offered load, beside hand-written services on the same PostgreSQL.
     Overload(overload::Options),
+    /// Goodput and recovery of three nodes at three times what their CPUs can take.
+    CpuOverload(cpu_overload::Options),
     /// CPU time per command with random keys among more entities than fit in memory, against few.
     Cold(cold::Options),
     /// The resident memory of an idle entity.
@@ -107,6 +110,7 @@ fn main() -> Result<(), BoxError> {
         Command::Commands(options) => ("commands", cost::commands(&options)?),
         Command::Allocations(options) => ("allocations", cost::allocations(&options)?),
         Command::Overload(options) => ("overload", overload::run(&options)?),
+        Command::CpuOverload(options) => ("cpu-overload", cpu_overload::run(&options)?),
         Command::Cold(options) => ("cold", cold::run(&options)?),
         Command::Idle(options) => ("idle", cold::idle(&options)?),
         Command::Timers(options) => ("timers", cost::timers(&options)?),

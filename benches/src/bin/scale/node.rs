@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tracing_subscriber::filter::LevelFilter;
 
+use crate::cpu_overload::Burst;
 use crate::ledger::{LOADS, Ledger};
 use crate::load::{self, Load, Running};
 use crate::projection::Observer;
@@ -38,6 +39,8 @@ pub enum Request {
     Finish {
         stop: bool,
     },
+    /// Runs an open loop, and returns what its calls have got.
+    Burst(Burst),
     /// Returns the number of events in this many ledgers.
     CountEvents(u64),
     /// Returns [`LOADS`].
@@ -145,6 +148,7 @@ impl Node {
                 }
                 json!(load.finish().await)
             }
+            Request::Burst(burst) => json!(burst.offer(ledgers.clone()).await?),
             Request::CountEvents(entities) => {
                 json!(load::count_events(ledgers.clone(), entities).await?)
             }
