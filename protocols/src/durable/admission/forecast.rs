@@ -137,7 +137,11 @@ fn queue_that_drains_after_a_burst_refuses_nothing_although_its_rate_dips() {
         }
 
         // A busy CPU is a third slower in every third second.
-        let rate = if now.as_secs() % 3 == 0 { 7 } else { 10 };
+        let rate = if now.as_secs().is_multiple_of(3) {
+            7
+        } else {
+            10
+        };
         for _ in 0..rate.min(len) {
             len -= 1;
             forecast.on_served(now, len);

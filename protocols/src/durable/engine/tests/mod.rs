@@ -206,7 +206,6 @@ impl Run {
             name: PROJECTION.to_owned(),
             control,
             remaining: 100,
-            is_long: false,
         };
         self.update(|engine, now| {
             engine.control_projection(now, ownership, "a", None, &request, Response::ignored());
