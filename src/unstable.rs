@@ -126,7 +126,7 @@ pub mod rate_limit {
 #[cfg(feature = "remote")]
 pub mod remote {
     #[doc(inline)]
-    pub use greenroom_actor::remote::NodeBuilderExt;
+    pub use greenroom_actor::remote::{KeyDirectory, NodeBuilderExt, NodeKey};
 }
 
 /// Logs without a `Cluster`, their Raft state, and logs in an external store.

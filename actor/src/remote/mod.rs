@@ -31,7 +31,7 @@ pub use node::{
     ReconnectingRef, RemoteSpawnError, ResolveError, ShareError,
 };
 pub use stream::{RemoteStream, StreamError};
-pub use transport::{IdentityError, TlsIdentity};
+pub use transport::{IdentityError, KeyDirectory, NodeKey, TlsIdentity};
 #[cfg(feature = "test-ca")]
 pub use transport::{IssuedCertificate, TestCa};
 

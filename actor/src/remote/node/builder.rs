@@ -22,8 +22,10 @@ use crate::remote::messages::directory_protocol::{DirectoryMsg, PublishedActor};
 use crate::remote::session::{NodeIdentity, ProtocolVersions, SessionConfig};
 #[cfg(any(test, feature = "testkit"))]
 use crate::remote::transport::memory::MemoryNetwork;
-use crate::remote::transport::tcp::{AddressMapper, TcpAcceptor, TcpTransport};
-use crate::remote::transport::{Listener, NoListener, TlsIdentity, Transport};
+use crate::remote::transport::tcp::{AddressMapper, Credentials, TcpAcceptor, TcpTransport};
+use crate::remote::transport::{
+    KeyDirectory, Listener, NoListener, NodeKey, TlsIdentity, Transport,
+};
 use crate::shutdown_hooks::ShutdownPhase;
 use crate::sync::Mutex;
 use crate::system::{System, SystemExt};
@@ -43,7 +45,7 @@ pub struct NodeBuilder {
     name: String,
     address: String,
     cluster_name: String,
-    identity: Option<TlsIdentity>,
+    credentials: Option<Credentials>,
     insecure: bool,
     has_listener: bool,
     map_address: AddressMapper,
@@ -60,7 +62,7 @@ impl NodeBuilder {
             name,
             address,
             cluster_name: "greenroom".to_owned(),
-            identity: None,
+            credentials: None,
             insecure: false,
             has_listener: true,
             map_address: Arc::new(str::to_owned),
@@ -75,7 +77,7 @@ impl NodeBuilder {
     /// Enables mutual TLS with `identity`. Without it, the node listens on and dials only loopback
     /// addresses, unless it is [`insecure`](Self::insecure).
     pub fn tls(mut self, identity: TlsIdentity) -> Self {
-        self.identity = Some(identity);
+        self.credentials = Some(Credentials::Certificate(identity));
         self
     }
 
@@ -173,7 +175,7 @@ impl NodeBuilder {
             let name: NodeName = self.name.parse()?;
             self.config.validate()?;
 
-            if let Some(identity) = &self.identity {
+            if let Some(Credentials::Certificate(identity)) = &self.credentials {
                 identity
                     .validate_and_register(&name)
                     .map_err(|error| NodeError::Certificate {
@@ -208,7 +210,7 @@ impl NodeBuilder {
 
         Ok(BoundTransport {
             transport: Box::new(TcpTransport {
-                identity: self.identity.clone(),
+                credentials: self.credentials.clone(),
                 is_insecure: self.insecure,
                 map_address: Arc::clone(&self.map_address),
             }),
@@ -223,11 +225,11 @@ impl NodeBuilder {
             return Ok((Box::new(NoListener), (Ipv4Addr::LOCALHOST, 0).into()));
         }
 
-        if self.identity.is_none() && !self.insecure {
+        if self.credentials.is_none() && !self.insecure {
             self.check_loopback().await?;
         }
 
-        let (listener, address) = TcpAcceptor::bind(&self.address, self.identity.clone())
+        let (listener, address) = TcpAcceptor::bind(&self.address, self.credentials.clone())
             .await
             .map_err(|error| NodeError::Bind {
                 address: self.address.clone(),
@@ -259,12 +261,22 @@ pub trait NodeBuilderExt {
     /// `127.0.0.1:0`.
     #[must_use]
     fn without_listener(self) -> Self;
+
+    /// Enables mutual TLS with `key` instead of a certificate. A peer is refused unless its own key
+    /// is in `directory`, under the name that it claims. The caller publishes `key` there.
+    #[must_use]
+    fn published_key(self, key: NodeKey, directory: Arc<dyn KeyDirectory>) -> Self;
 }
 
 #[doc(hidden)]
 impl NodeBuilderExt for NodeBuilder {
     fn without_listener(mut self) -> Self {
         self.has_listener = false;
+        self
+    }
+
+    fn published_key(mut self, key: NodeKey, directory: Arc<dyn KeyDirectory>) -> Self {
+        self.credentials = Some(Credentials::PublishedKey(key, directory));
         self
     }
 }
@@ -333,7 +345,10 @@ async fn start(
         identity,
         config: builder.config,
         transport: bound.transport,
-        tls: builder.identity,
+        tls: match builder.credentials {
+            Some(Credentials::Certificate(identity)) => Some(identity),
+            Some(Credentials::PublishedKey(..)) | None => None,
+        },
         directory,
         registry,
         trust_policy: builder.trust_policy,

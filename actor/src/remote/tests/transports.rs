@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, split};
 
 use super::*;
-use crate::remote::transport::tcp::{TcpAcceptor, TcpTransport};
+use crate::remote::transport::tcp::{Credentials, TcpAcceptor, TcpTransport};
 use crate::remote::transport::{ByteStream, Listener, OpenedStream, TestCa, Transport};
 
 /// Opens a connection and returns both ends.
@@ -92,13 +92,13 @@ async fn memory_network_passes_transport_conformance() {
 #[tokio::test]
 async fn tcp_passes_transport_conformance_with_and_without_tls() {
     let ca = TestCa::new().expect("key generation succeeds");
-    let issue = |name| ca.issue(name).expect("valid node name").identity();
+    let issue = |name| Credentials::Certificate(ca.issue(name).expect("a valid name").identity());
     for [local, remote] in [[None, None], [Some(issue("here")), Some(issue("there"))]] {
         let bound = TcpAcceptor::bind("127.0.0.1:0", remote).await;
         let (mut listener, address) = bound.expect("a port is available");
 
         let tcp = TcpTransport {
-            identity: local,
+            credentials: local,
             is_insecure: false,
             map_address: Arc::new(str::to_owned),
         };

@@ -3,6 +3,7 @@
 mod certificate_name;
 #[cfg(any(test, feature = "testkit"))]
 pub(super) mod memory;
+mod node_key;
 pub(super) mod tcp;
 #[cfg(any(test, feature = "test-ca"))]
 mod test_ca;
@@ -15,6 +16,7 @@ use futures::future::BoxFuture;
 use greenroom_machine::NodeName;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+pub use node_key::{KeyDirectory, NodeKey};
 #[cfg(any(test, feature = "test-ca"))]
 pub use test_ca::{IssuedCertificate, TestCa};
 pub use tls::{IdentityError, TlsIdentity};

@@ -7,9 +7,12 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use tokio::io::BufReader;
 use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::{Handshake, Listener, OpenedStream, TlsIdentity, Transport};
+use super::node_key::{self, KeyDirectory, NodeKey};
+use super::{Handshake, Listener, NameVerifier, OpenedStream, TlsIdentity, Transport};
 
 /// A function that translates a peer's address into the address to dial.
 pub(in crate::remote) type AddressMapper = Arc<dyn Fn(&str) -> String + Send + Sync>;
@@ -20,9 +23,45 @@ const READ_BUFFER_SIZE: usize = 32 << 10;
 const TLS_REQUIRED: &str = "cannot connect to a non-loopback address without TLS: configure an \
                             identity with `tls`, or opt out with `insecure`";
 
+/// How the nodes prove their names in mutual TLS.
+#[derive(Clone)]
+pub(in crate::remote) enum Credentials {
+    Certificate(TlsIdentity),
+    PublishedKey(NodeKey, Arc<dyn KeyDirectory>),
+}
+
+impl Credentials {
+    fn client_config(&self) -> Arc<ClientConfig> {
+        match self {
+            Self::Certificate(identity) => identity.client_config(),
+            Self::PublishedKey(key, _) => Arc::clone(&key.client),
+        }
+    }
+
+    fn server_config(&self) -> Arc<ServerConfig> {
+        match self {
+            Self::Certificate(identity) => identity.server_config(),
+            Self::PublishedKey(key, _) => Arc::clone(&key.server),
+        }
+    }
+
+    /// Returns a verifier for the name of the peer that has `presented` these certificates or keys.
+    async fn name_verifier(
+        &self,
+        presented: Option<&[CertificateDer<'_>]>,
+    ) -> io::Result<NameVerifier> {
+        match self {
+            Self::Certificate(identity) => Ok(identity.name_verifier(presented)),
+            Self::PublishedKey(_, directory) => {
+                node_key::name_verifier(&**directory, presented).await
+            }
+        }
+    }
+}
+
 /// A transport that dials over TCP.
 pub(in crate::remote) struct TcpTransport {
-    pub(in crate::remote) identity: Option<TlsIdentity>,
+    pub(in crate::remote) credentials: Option<Credentials>,
     /// Whether non-loopback addresses may be dialed without TLS.
     pub(in crate::remote) is_insecure: bool,
     pub(in crate::remote) map_address: AddressMapper,
@@ -38,14 +77,14 @@ impl Transport for TcpTransport {
     }
 
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<OpenedStream>> {
-        let identity = self.identity.clone();
+        let credentials = self.credentials.clone();
         let address = address.to_owned();
         let is_insecure = self.is_insecure;
         Box::pin(async move {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
 
-            let Some(identity) = identity else {
+            let Some(credentials) = credentials else {
                 if !is_insecure && !stream.peer_addr()?.ip().is_loopback() {
                     return Err(io::Error::other(TLS_REQUIRED));
                 }
@@ -54,7 +93,7 @@ impl Transport for TcpTransport {
             };
 
             let stream = BufReader::with_capacity(READ_BUFFER_SIZE, stream);
-            let connector = TlsConnector::from(identity.client_config());
+            let connector = TlsConnector::from(credentials.client_config());
             let stream = connector
                 .connect(TlsIdentity::placeholder_server_name(), stream)
                 .await?;
@@ -62,27 +101,33 @@ impl Transport for TcpTransport {
             let (_, session) = stream.get_ref();
             let certificates = session.peer_certificates();
             Ok(OpenedStream {
-                verify_name: identity.name_verifier(certificates),
+                verify_name: credentials.name_verifier(certificates).await?,
                 stream: Box::new(stream),
             })
         })
     }
 }
 
-/// A TCP listener that performs the TLS handshake if it has an identity.
+/// A TCP listener that performs the TLS handshake if it has credentials.
 pub(in crate::remote) struct TcpAcceptor {
     listener: TcpListener,
-    identity: Option<TlsIdentity>,
+    credentials: Option<Credentials>,
 }
 
 impl TcpAcceptor {
     pub(in crate::remote) async fn bind(
         address: &str,
-        identity: Option<TlsIdentity>,
+        credentials: Option<Credentials>,
     ) -> io::Result<(Self, SocketAddr)> {
         let listener = TcpListener::bind(address).await?;
         let address = listener.local_addr()?;
-        Ok((Self { listener, identity }, address))
+        Ok((
+            Self {
+                listener,
+                credentials,
+            },
+            address,
+        ))
     }
 }
 
@@ -90,22 +135,22 @@ impl Listener for TcpAcceptor {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(Handshake, String)>> {
         Box::pin(async {
             let (stream, remote) = self.listener.accept().await?;
-            let identity = self.identity.clone();
+            let credentials = self.credentials.clone();
             let handshake: Handshake = Box::pin(async move {
                 stream.set_nodelay(true)?;
-                let Some(identity) = identity else {
+                let Some(credentials) = credentials else {
                     return Ok(plaintext_stream(stream));
                 };
 
                 let stream = BufReader::with_capacity(READ_BUFFER_SIZE, stream);
-                let stream = TlsAcceptor::from(identity.server_config())
+                let stream = TlsAcceptor::from(credentials.server_config())
                     .accept(stream)
                     .await?;
 
                 let (_, session) = stream.get_ref();
                 let certificates = session.peer_certificates();
                 Ok(OpenedStream {
-                    verify_name: identity.name_verifier(certificates),
+                    verify_name: credentials.name_verifier(certificates).await?,
                     stream: Box::new(stream),
                 })
             });
