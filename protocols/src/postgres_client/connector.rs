@@ -208,6 +208,22 @@ fn port(config: &Config, host: usize) -> u16 {
         .unwrap_or(&DEFAULT_PORT)
 }
 
+/// Returns the host that is dialed, and the port, for each server that is reached over TCP.
+pub(super) fn tcp_servers(config: &Config) -> Vec<(String, u16)> {
+    let server = |(position, host): (usize, &Host)| {
+        let host = match (config.get_hostaddrs().get(position), host) {
+            (Some(address), _) => address.to_string(),
+            (None, Host::Tcp(name)) => name.clone(),
+            #[cfg(unix)]
+            (None, Host::Unix(_)) => return None,
+        };
+        Some((host, port(config, position)))
+    };
+
+    let hosts = config.get_hosts().iter().enumerate();
+    hosts.filter_map(server).collect()
+}
+
 /// Returns a copy of `all` with only the host at position `host`. A `Config` cannot drop hosts.
 fn with_one_host(all: &Config, host: usize) -> Config {
     let mut one = Config::new();

@@ -10,6 +10,7 @@ mod tls;
 mod url;
 
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use futures::FutureExt;
 use greenroom::Failure;
 use thiserror::Error;
 use tokio_postgres::Config;
+use tokio_postgres::config::{ChannelBinding, SslMode};
 use tokio_postgres::error::SqlState;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
@@ -50,8 +52,21 @@ pub struct Postgres {
     pub(crate) max_connections: usize,
     pub(crate) reconnect_timeout: Duration,
     pub(crate) cluster_id: u8,
+    pub(crate) coordination: Coordination,
+    /// Whether TLS is required, and checks the server's certificate.
+    verifies_certificate: bool,
     /// Set for one of [`Databases`](crate::postgres::Databases).
     pub(crate) placement: Option<Arc<Placement>>,
+}
+
+/// What keeps the members and elects the leaders of the cluster that uses a schema. The first start
+/// decides it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Coordination {
+    /// Raft or etcd.
+    Elsewhere,
+    /// The tables of the schema.
+    InDatabase,
 }
 
 /// An error in configuring or using a database.
@@ -194,6 +209,7 @@ impl Postgres {
             tls,
             password_file,
         } = url::parse(url)?;
+        let has_roots = tls.root_certificate.is_some();
         let (mode, tls) = tls.connector()?;
         config.ssl_mode(mode);
 
@@ -220,6 +236,8 @@ impl Postgres {
             max_connections: 16,
             reconnect_timeout: Duration::from_secs(5 * 60),
             cluster_id: 0,
+            coordination: Coordination::Elsewhere,
+            verifies_certificate: has_roots && mode == SslMode::Require,
             placement: None,
         })
     }
@@ -294,6 +312,24 @@ impl Postgres {
         self
     }
 
+    /// Returns the host and the port of each server that is reached over TCP, on another host.
+    pub(crate) fn remote_servers(&self) -> Vec<(String, u16)> {
+        let is_loopback = |host: &str| {
+            host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+        };
+
+        let mut servers = connector::tcp_servers(&self.config);
+        servers.retain(|(host, _)| !is_loopback(host));
+        servers
+    }
+
+    /// Returns whether nobody on the network can pose as the server.
+    pub(crate) fn is_server_authenticated(&self) -> bool {
+        self.verifies_certificate
+            || self.config.get_channel_binding() == ChannelBinding::Require
+            || self.remote_servers().is_empty()
+    }
+
     pub(crate) fn application_name(&self) -> &str {
         self.config.get_application_name().unwrap_or_default()
     }
@@ -322,5 +358,37 @@ impl fmt::Debug for Postgres {
             .field("hosts", &self.config.get_hosts())
             .field("database", &self.config.get_dbname())
             .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn server_is_authenticated_only_if_it_is_local_or_verified() {
+        let pem = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../tests/integrations/postgres"
+        );
+        let roots = format!("sslrootcert='{pem}/postgres_x509_v1.pem'");
+
+        for (url, is_authenticated) in [
+            ("host=/run/postgresql", true),
+            ("host=localhost,127.0.0.2,::1", true),
+            ("host=localhost hostaddr=10.0.0.1", false),
+            ("host=localhost,db", false),
+            ("host=db sslmode=require", false),
+            ("host=db sslmode=require channel_binding=require", true),
+            (&format!("host=db {roots} sslmode=prefer"), false),
+            (&format!("host=db {roots} sslmode=verify-full"), true),
+        ] {
+            let postgres = Postgres::new(url).unwrap();
+            assert_eq!(
+                postgres.is_server_authenticated(),
+                is_authenticated,
+                "{url}"
+            );
+        }
     }
 }

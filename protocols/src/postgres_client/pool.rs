@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use deadpool::Runtime;
-use deadpool::managed::{Object, PoolError, Timeouts};
+use deadpool::managed::{Object, PoolError, QueueMode, Timeouts, WeakPool};
 use futures::FutureExt;
 use futures::future::try_join3;
+use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row};
 
@@ -23,6 +24,9 @@ use crate::host::{Retry, WarningLimiter};
 /// How long a [detached](PostgresPool::detach_attempts) attempt waits for its turn. It bounds how
 /// many can be waiting.
 const DETACHED_WAIT: Duration = Duration::from_secs(10);
+
+/// How long a pool keeps a connection that it does not need, unless that is its only one.
+const MAX_IDLE_TIME: Duration = Duration::from_secs(10);
 
 /// A connection that returns to its pool when it is dropped.
 pub(crate) type PooledConnection = Object<Connector>;
@@ -89,9 +93,17 @@ impl PostgresPool {
         };
         let connections = deadpool::managed::Pool::builder(connector)
             .max_size(size.max(1))
+            // Otherwise a light load would use all connections in turn, and none would be closed.
+            .queue_mode(QueueMode::Lifo)
             .runtime(Runtime::Tokio1)
             .build()
             .expect("the runtime is set");
+
+        if size > 1
+            && let Ok(runtime) = Handle::try_current()
+        {
+            runtime.spawn(close_unneeded(connections.weak()));
+        }
 
         let mut pool = Self {
             connections,
@@ -356,6 +368,21 @@ impl PostgresPool {
         transaction.finish("COMMIT").await?;
 
         Ok(row.try_get(0)?)
+    }
+}
+
+/// Closes the connections that a peak has left behind, until the pool is dropped.
+async fn close_unneeded(pool: WeakPool<Connector>) {
+    loop {
+        sleep(MAX_IDLE_TIME / 4).await;
+        let Some(pool) = pool.upgrade() else { return };
+
+        let mut count = pool.status().size;
+        pool.retain(|_, metrics| {
+            let is_needed = count <= 1 || metrics.last_used() < MAX_IDLE_TIME;
+            count -= usize::from(!is_needed);
+            is_needed
+        });
     }
 }
 

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use greenroom::System;
 use greenroom_machine::NodeName;
+use greenroom_protocols_core::gossip::MemberId;
 use greenroom_protocols_core::raft::MemberKind;
 use tokio::time::sleep;
 
@@ -63,6 +64,11 @@ pub(super) trait AnyBackend: Any + Debug + Send + Sync {
     /// Returns whether another node would take over if this leader resigned.
     fn has_successor(&self) -> BoxFuture<'_, bool> {
         Box::pin(ready(false))
+    }
+
+    /// Returns whether the backend knows that `member` has stopped all of its actors.
+    fn has_exited(&self, _member: &MemberId) -> bool {
+        false
     }
 
     /// Returns the longest time until an election starts. The default is etcd's shortest TTL.

@@ -28,6 +28,7 @@ use super::raft_handle::RaftHandle;
 use super::starting::StartingLog;
 use super::state_machine::StateMachine;
 use crate::host::Retry;
+use crate::membership::MemberId;
 
 /// How long a request waits for a leader. Long enough for several elections.
 pub(super) const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -62,6 +63,11 @@ pub(crate) struct Retried<R> {
 }
 
 impl<A: StateMachine> ReplicatedLog<A> {
+    /// Returns whether the log's election knows that `member` has stopped all of its actors.
+    pub(crate) fn has_exited(&self, member: &MemberId) -> bool {
+        self.backend.has_exited(member)
+    }
+
     /// Creates a log on `backend`, whose state machine must be an `A`.
     pub(super) fn new(backend: Arc<dyn AnyBackend>) -> Self {
         Self {

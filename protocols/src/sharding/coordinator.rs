@@ -188,12 +188,14 @@ impl CoordinatorHost {
             self.routing.config.clone(),
         );
 
-        // This process has the only journal that can grant leases, and has locked it. So the
-        // earlier processes of this node have exited.
-        if self.is_sole_voter().await? {
-            let own = &self.routing.local_id;
-            coordinator.end_leases(|member| member.name == own.name && member != own);
-        }
+        // A sole voter has the only journal that can grant leases, and has locked it. So the earlier
+        // processes of its node have exited.
+        let is_sole_voter = self.is_sole_voter().await?;
+        let own = &self.routing.local_id;
+        let is_predecessor = |member: &MemberId| member.name == own.name && member != own;
+        coordinator.end_leases(|member| {
+            (is_sole_voter && is_predecessor(member)) || self.log.has_exited(member)
+        });
 
         // Register before the start, which can fail or be cancelled after it has published the
         // name.

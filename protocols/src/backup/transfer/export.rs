@@ -23,7 +23,7 @@ use crate::replicated_log::StoppedReplica;
 pub struct Export {
     /// A random number.
     pub id: u64,
-    /// The ID of the cluster.
+    /// The ID of the cluster, unless its database has that.
     pub cluster_id: u8,
     /// The log of the embedded entity store.
     pub entity_log: &'static str,
@@ -69,7 +69,7 @@ impl Export {
     }
 
     fn export(
-        &self,
+        #[cfg_attr(not(feature = "postgres"), allow(unused_mut))] mut self,
         voters: &mut [OfflineStore<'_>],
         writer: &mut Writer<'_>,
         progress: &Progress<'_>,
@@ -78,6 +78,7 @@ impl Export {
         if let Some((_, last)) = self.databases.last() {
             let mut source =
                 BulkDatabases::export(&self.databases, last.end, self.store_id.clone())?;
+            self.cluster_id = source.cluster_id()?.unwrap_or(self.cluster_id);
 
             self.write_journals(voters, &source.other_data()?, writer)?;
             self.write_types(&mut source, writer, progress)?;

@@ -19,14 +19,16 @@ use crate::journal::{
     WriteOp,
 };
 #[cfg(feature = "postgres")]
-use crate::postgres_client::{Postgres, ShardRange};
+use crate::postgres_client::{Coordination, Postgres, ShardRange};
 use crate::release::CATALOG_TYPE;
+#[cfg(feature = "postgres")]
+use crate::replicated_log::external::ConvertedLog;
 use crate::replicated_log::{GroupId, MemberKind, NodeName, StateMachine, StoppedReplica};
 
 /// The settings of an import.
 #[derive(Debug, Default)]
 pub struct Import {
-    /// The ID of the new cluster.
+    /// The ID of the new cluster. On PostgreSQL alone, it is raised above that of the export.
     pub cluster_id: u8,
     /// Its number of shards.
     pub shard_count: u32,
@@ -61,15 +63,30 @@ impl Import {
     /// Fails if the file is damaged, the cluster ID is too low or the destination is not empty.
     /// `storage` is then unchanged, or [unfinished](is_unfinished) and refused by nodes.
     pub fn run(
-        self,
+        mut self,
         file: &mut dyn Read,
         node: &NodeName,
         storage: &mut impl Storage,
         progress: &Progress<'_>,
     ) -> Result<Transfer, Failure> {
         let reader = Reader::new(file)?;
+        if self.has_logs_in_database() {
+            // The nodes read their ID from the database, so nobody has to choose it.
+            let next_id = reader.summary.cluster_id.saturating_add(1);
+            self.cluster_id = self.cluster_id.max(next_id);
+        }
+
         let mut store = OfflineStore::open(storage)?;
         self.import(reader, node, &mut store, progress)
+    }
+
+    /// Returns whether the new cluster runs on PostgreSQL alone.
+    fn has_logs_in_database(&self) -> bool {
+        #[cfg(feature = "postgres")]
+        if let Some((first, _)) = self.databases.first() {
+            return first.coordination == Coordination::InDatabase;
+        }
+        false
     }
 
     fn import<'a>(
@@ -144,6 +161,11 @@ impl Run<'_> {
             databases.build_index()?;
             self.read_back(&mut databases)?;
 
+            if settings.has_logs_in_database() {
+                self.convert_logs(store, &databases)?;
+                return databases.commit();
+            }
+
             self.create_log(store, log, None)?;
 
             let (journal, prefix) = settings.database_claim;
@@ -160,6 +182,39 @@ impl Run<'_> {
         let replica = StoppedReplica::read(store, log)?.ok_or("the new log is missing")?;
         let mut loaded: EntityStoreState = replica.load(store, &settings.scratch)?;
         self.read_back(&mut loaded)
+    }
+
+    /// Copies the logs of the export from `store` to the database. Other journals stay behind.
+    #[cfg(feature = "postgres")]
+    fn convert_logs(
+        &mut self,
+        store: &mut OfflineStore<'_>,
+        databases: &BulkDatabases,
+    ) -> Result<(), Failure> {
+        databases.create_cluster(self.settings.cluster_id)?;
+
+        let mut logs = Vec::new();
+        let mut id = 0;
+        while let Some(journal) = store.next_journal(id)? {
+            id = journal.id;
+            logs.extend(journal.claim.filter(|_| journal.is_replica));
+        }
+
+        let summary = &mut self.reader.summary;
+        for name in std::mem::take(&mut summary.journals) {
+            if logs.iter().all(|(log, _)| *log != name) {
+                let journal = format!("the journal {name:?}, which needs a node with a disk");
+                summary.left_behind.push(journal);
+                continue;
+            }
+
+            let log = ConvertedLog::read(store, &name)
+                .map_err(|error| format!("the log {name:?}: {error:#}"))?;
+            databases.insert_log(&log)?;
+            summary.journals.push(name);
+        }
+
+        Ok(())
     }
 
     fn create_log(

@@ -18,8 +18,10 @@ use tokio_postgres::types::Type;
 use super::postgres::PostgresEntityStore;
 use crate::journal::PostgresStorage;
 use crate::postgres_client::placement::{self, ACTIVE, CREATED, Placement, Record};
-use crate::postgres_client::{Postgres, PostgresError, PostgresPool, ShardRange, retry};
-use crate::replicated_log::external::PostgresLogStore;
+use crate::postgres_client::{
+    Coordination, Postgres, PostgresError, PostgresPool, ShardRange, retry,
+};
+use crate::replicated_log::external::{ClusterState, ClusterTables, PostgresLogStore};
 
 /// Without `pg_monitor`, a role sees that a standby is connected, but not which one it is.
 const SELECT_WRITABILITY: &str = "
@@ -134,6 +136,12 @@ impl Databases {
                 let place =
                     |entry: &Entry| Placement::new(&id, entry.shards, shard_count).verified();
                 verified = entries.iter().map(place).collect();
+            }
+
+            // The database of shard 0 has the members and leaders, if any has.
+            if verified[0].is_verified() {
+                let checked = within(entries[0].catalog.check_coordination()).await;
+                checked.map_err(|error| entries[0].blame(error))?;
             }
 
             let list = entries.into_iter().zip(verified).map(Database::new);
@@ -399,6 +407,12 @@ impl Catalog {
         Ok(record)
     }
 
+    async fn check_coordination(&self) -> Result<(), PostgresError> {
+        let transaction = self.pool.begin().await?;
+        ClusterState::expect(&transaction, self.postgres.coordination).await?;
+        transaction.finish("ROLLBACK").await
+    }
+
     /// Creates all tables and the record, unless they exist. Returns the stored record.
     pub(super) async fn create(
         &self,
@@ -411,6 +425,7 @@ impl Catalog {
             PostgresEntityStore::SCHEMA_SQL,
             PostgresStorage::SCHEMA_SQL,
             PostgresLogStore::SCHEMA_SQL,
+            ClusterTables::SCHEMA_SQL,
             placement::SCHEMA_SQL,
             crate::postgres_client::OWNERS_SCHEMA_SQL,
         ];
@@ -425,9 +440,17 @@ impl Catalog {
                 VALUES ($1, {shard_count}, {start}, {end}, {end}, '{state}') ON CONFLICT DO NOTHING"
         );
         let transaction = pool.begin().await?;
-        transaction
+        let inserted = transaction
             .execute_typed(&insert, &[(&store_id, Type::TEXT)])
             .await?;
+
+        // In the same transaction, so that only one kind of cluster can win a race for the schema.
+        if inserted > 0 && self.postgres.coordination == Coordination::InDatabase {
+            let cluster_id = self.postgres.cluster_id;
+            let insert = format!("INSERT INTO greenroom_cluster VALUES ({cluster_id})");
+            transaction.batch_execute(&insert).await?;
+        }
+
         let record = Record::read(&transaction).await?;
         transaction.finish("COMMIT").await?;
         Ok(record)

@@ -18,6 +18,7 @@ use tokio_postgres::types::Type;
 use super::databases::Catalog;
 use crate::postgres_client::placement::{ACTIVE, RECEIVING, Record};
 use crate::postgres_client::{Postgres, PostgresError, ShardRange, retry};
+use crate::replicated_log::external::ClusterState;
 
 /// The most rows in one page.
 const PAGE_LEN: usize = 1_000;
@@ -274,10 +275,13 @@ async fn fence(source: &Side, shards: ShardRange, to: &Record) -> Result<(), Pos
     transaction.finish("COMMIT").await
 }
 
-/// Logs have no owner, so this makes their statements fail. Rows are copied by column position.
+/// Logs and elections have no owner, so this makes their statements fail. Rows are copied by column
+/// position. A schema of an earlier release lacks the last two tables.
 const FENCE_LOGS: &str = "
     ALTER TABLE greenroom_logs RENAME last_index TO moved;
-    ALTER TABLE greenroom_log_snapshots RENAME trimmed_index TO moved";
+    ALTER TABLE greenroom_log_snapshots RENAME trimmed_index TO moved;
+    ALTER TABLE IF EXISTS greenroom_leaders RENAME version TO moved;
+    ALTER TABLE IF EXISTS greenroom_replicators RENAME version TO moved";
 
 /// Rows of one table that an index scan finds without skipping many others.
 struct Rows {
@@ -403,7 +407,17 @@ async fn list_rows(source: &Side, shards: ShardRange) -> Result<Vec<Rows>, Postg
             condition,
         ));
     }
+    let has_cluster = ClusterState::read(&transaction).await?.is_some();
     transaction.finish("ROLLBACK").await?;
+
+    // The members register again when they restart.
+    if shards.start == 0 && has_cluster {
+        list.extend([
+            rows("greenroom_cluster", "is_only_row", "0", "true"),
+            rows("greenroom_leaders", "log", "0", "true"),
+            rows("greenroom_replicators", "name", "0", "true"),
+        ]);
+    }
 
     if shards.start == 0 {
         list.extend([

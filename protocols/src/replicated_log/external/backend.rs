@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::replica::{LocalRead, MAX_BATCH_SIZE, Replica, Reply, Request};
 use super::store::LogStore;
+use crate::membership::MemberId;
 use crate::replicated_log::any_backend::AnyBackend;
 use crate::replicated_log::any_state::{AnyRead, AnyValue, StateType};
 use crate::replicated_log::resignation::resign_on_shutdown;
@@ -42,6 +43,12 @@ pub trait Election: Debug + Send + Sync + 'static {
     /// waits for that. Default: `false`.
     fn has_successor(&self) -> BoxFuture<'_, bool> {
         Box::pin(ready(false))
+    }
+
+    /// Returns whether `member` has certainly stopped all of its actors, so that a new leader need
+    /// not wait for its leases. Default: `false`.
+    fn has_exited(&self, _member: &MemberId) -> bool {
+        false
     }
 }
 
@@ -211,6 +218,10 @@ impl AnyBackend for Backend {
 
     fn has_successor(&self) -> BoxFuture<'_, bool> {
         self.election.has_successor()
+    }
+
+    fn has_exited(&self, member: &MemberId) -> bool {
+        self.election.has_exited(member)
     }
 
     fn change_membership(

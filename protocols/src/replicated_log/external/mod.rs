@@ -4,7 +4,7 @@
 //! ([`Election`]). A replica has only the state machine, in memory, so nodes need no disk and there
 //! is no quorum among them. Create the log with
 //! [`ExternalLogExt::from_store`]. The `greenroom-cluster` crate
-//! does this when it is configured with etcd.
+//! does this when it is configured with etcd, or with PostgreSQL alone.
 //!
 //! # Design
 //!
@@ -19,11 +19,24 @@
 
 mod backend;
 #[cfg(feature = "postgres")]
+mod cluster_tables;
+#[cfg(feature = "postgres")]
+mod conversion;
+#[cfg(feature = "postgres")]
 mod postgres;
 mod replica;
+#[cfg(feature = "postgres")]
+mod statements;
 mod store;
 
 pub use backend::{Election, ExternalLogExt};
+#[cfg(feature = "postgres")]
+#[doc(hidden)] // For `greenroom-cluster`.
+pub use cluster_tables::{
+    ClusterRows, ClusterState, ClusterTables, LeaderRow, MemberRow, RoundRequest,
+};
+#[cfg(feature = "postgres")]
+pub(crate) use conversion::ConvertedLog;
 #[cfg(feature = "postgres")]
 pub use postgres::PostgresLogStore;
 pub use store::{LogStore, Page, Position, StoreError};

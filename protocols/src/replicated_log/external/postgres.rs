@@ -1,19 +1,16 @@
 //! [`PostgresLogStore`]: the entries of a log in PostgreSQL.
-//!
-//! Each operation is one statement outside of an explicit transaction. A node that is paused in a
-//! transaction would otherwise hold the lock on the end of the log, and block all other nodes.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use tokio::time::timeout;
 use tokio_postgres::Row;
-use tokio_postgres::types::{FromSql, ToSql, Type};
+use tokio_postgres::types::Type;
 
+use super::statements::{Parameter, Statements, column};
 use super::store::{LogStore, Page, Position, StoreError};
-use crate::postgres_client::{PooledConnection, Postgres, PostgresError, PostgresPool};
+use crate::postgres_client::{Postgres, PostgresError, PostgresPool};
 
 const SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_logs (log text PRIMARY KEY, last_index bigint NOT NULL);
@@ -38,22 +35,18 @@ const APPEND_SQL: &str = "
 /// that finds one after `$4` writes to the WAL, which makes it wait for the standbys itself.
 const READ_SQL: &str = "
     SELECT pg_is_in_recovery() AS is_standby, last_index,
-        coalesce((SELECT index FROM greenroom_log_snapshots WHERE log = $1), 0),
-        coalesce((SELECT trimmed_index FROM greenroom_log_snapshots WHERE log = $1), 0),
+        coalesce((SELECT index FROM greenroom_log_snapshots WHERE log = $1), 0)
+            AS snapshot_index,
+        coalesce((SELECT trimmed_index FROM greenroom_log_snapshots WHERE log = $1), 0)
+            AS trimmed_index,
         ARRAY(SELECT entry FROM greenroom_log_entries
-            WHERE log = $1 AND index >= $2 AND index < $2 + $3 ORDER BY index),
+            WHERE log = $1 AND index >= $2 AND index < $2 + $3 ORDER BY index) AS entries,
         CASE WHEN last_index > $4 AND NOT pg_is_in_recovery()
             AND current_setting('synchronous_standby_names') <> ''
         THEN concat({durable}, pg_logical_emit_message(true, 'greenroom', ''::text)) END
     FROM (
         SELECT coalesce((SELECT last_index FROM greenroom_logs WHERE log = $1), 0) AS last_index
     ) head";
-
-/// The expressions that make the commit of a statement wait, and warn if that is cancelled.
-const DURABLE: &str = "
-    set_config('client_min_messages', 'warning', true),
-    CASE WHEN current_setting('synchronous_commit') = 'off'
-        THEN set_config('synchronous_commit', 'on', true) END";
 
 const READ_SNAPSHOT_SQL: &str = "
     SELECT snapshot, pg_is_in_recovery() AS is_standby FROM greenroom_log_snapshots WHERE log = $1";
@@ -70,7 +63,7 @@ const WRITE_SNAPSHOT_SQL: &str = "
     SELECT {durable}";
 
 /// How long an append or a read may take.
-const TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long the transfer of a snapshot may take.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -80,10 +73,8 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 /// itself, and works behind PgBouncer.
 #[derive(Debug)]
 pub struct PostgresLogStore {
-    pool: PostgresPool,
+    statements: Statements,
     name: String,
-    /// The quoted schema. The pool selects it only within transactions.
-    schema: Option<String>,
     /// The last entry that is known to have reached the synchronous standbys.
     replicated_index: AtomicI64,
 }
@@ -105,80 +96,50 @@ impl PostgresLogStore {
         pool.create_table("greenroom_log_snapshots", SCHEMA_SQL)
             .await?;
 
-        Ok(Self {
-            pool,
+        Ok(Self::new(Statements::new(postgres, pool), name))
+    }
+
+    pub(super) fn new(statements: Statements, name: &str) -> Self {
+        Self {
+            statements,
             name: name.to_owned(),
-            schema: postgres.schema.clone(),
             replicated_index: AtomicI64::new(0),
-        })
+        }
     }
 
     /// Runs `sql`, which returns one row. Its first parameter is the name of the log.
     async fn query(
         &self,
         sql: &str,
-        parameters: &[(&(dyn ToSql + Sync), Type)],
+        parameters: &[Parameter<'_>],
         limit: Duration,
     ) -> Result<Row, StoreError> {
-        let mut sql = sql.replace("{durable}", DURABLE);
-        if let Some(schema) = &self.schema {
-            sql = sql.replace("greenroom_", &format!("{schema}.greenroom_"));
-        }
-
-        let client = self
-            .pool
-            .get()
-            .await
-            .map_err(|error| StoreError::Unavailable(error.to_string()))?;
-        let name: (&(dyn ToSql + Sync), _) = (&self.name, Type::TEXT);
+        let name: Parameter<'_> = (&self.name, Type::TEXT);
         let parameters = [&[name], parameters].concat();
-
-        let error = match timeout(limit, client.query_typed_one(&sql, &parameters)).await {
-            Ok(Ok(row)) if row.try_get("is_standby").unwrap_or(false) => {
-                let remedy = "add `target_session_attrs=primary` to the URL";
-                PostgresError::Unavailable(format!("the server is a standby; {remedy}"))
-            }
-            Ok(Ok(row)) => match client.check_replicated() {
-                Ok(()) => return Ok(row),
-                Err(error) => error,
-            },
-            // Class 40 is a rollback, which a stricter default isolation level causes.
-            Ok(Err(error))
-                if error
-                    .code()
-                    .is_some_and(|state| state.code().starts_with("40")) =>
-            {
-                return Err(StoreError::Unavailable(
-                    PostgresError::from(error).to_string(),
-                ));
-            }
-            Ok(Err(error)) => error.into(),
-            Err(_) => PostgresError::Unavailable(format!("no response within {limit:?}")),
-        };
-
-        // The connection may be busy, or lead to a server that is no longer the primary.
-        drop(PooledConnection::take(client));
-        Err(StoreError::Unknown(error.to_string()))
+        self.statements.query_one(sql, &parameters, limit).await
     }
 
     async fn read(&self, from: Position) -> Result<Page, StoreError> {
         let first = from.index.max(1).cast_signed();
         let len = Page::LEN.cast_signed();
         let replicated = self.replicated_index.load(Ordering::Relaxed);
-        let numbers = [&first, &len, &replicated];
-        let parameters = numbers.map(|number| (number as &(dyn ToSql + Sync), Type::INT8));
+        let parameters: [Parameter<'_>; _] = [
+            (&first, Type::INT8),
+            (&len, Type::INT8),
+            (&replicated, Type::INT8),
+        ];
 
         let row = self.query(READ_SQL, &parameters, TIMEOUT).await?;
         self.replicated_index
-            .fetch_max(column(&row, 1)?, Ordering::Relaxed);
+            .fetch_max(column(&row, "last_index")?, Ordering::Relaxed);
 
-        let index = |position| column(&row, position).map(i64::cast_unsigned);
-        let entries = column::<Vec<Vec<u8>>>(&row, 4)?.into_iter();
+        let index = |name| column(&row, name).map(i64::cast_unsigned);
+        let entries = column::<Vec<Vec<u8>>>(&row, "entries")?.into_iter();
         Ok(Page {
             appended_index: None,
-            last_index: index(1)?,
-            snapshot_index: index(2)?,
-            trimmed_index: index(3)?,
+            last_index: index("last_index")?,
+            snapshot_index: index("snapshot_index")?,
+            trimmed_index: index("trimmed_index")?,
             entries: entries.map(|entry| (0, entry.into())).collect(),
         })
     }
@@ -198,7 +159,7 @@ impl LogStore for PostgresLogStore {
             let row = self
                 .query(APPEND_SQL, &[(&entry, Type::BYTEA)], TIMEOUT)
                 .await?;
-            let index = column::<i64>(&row, 0)?;
+            let index = column::<i64>(&row, "index")?;
             self.replicated_index.fetch_max(index, Ordering::Relaxed);
 
             let appended_index = Some(index.cast_unsigned());
@@ -215,7 +176,7 @@ impl LogStore for PostgresLogStore {
     fn read_snapshot(&self) -> BoxFuture<'_, Result<Bytes, StoreError>> {
         Box::pin(async move {
             let row = self.query(READ_SNAPSHOT_SQL, &[], SNAPSHOT_TIMEOUT).await?;
-            column::<Vec<u8>>(&row, 0).map(Bytes::from)
+            column::<Vec<u8>>(&row, "snapshot").map(Bytes::from)
         })
     }
 
@@ -223,16 +184,10 @@ impl LogStore for PostgresLogStore {
         Box::pin(async move {
             let index = index.cast_signed();
             let snapshot = &snapshot[..];
-            let parameters: [(&(dyn ToSql + Sync), _); 2] =
-                [(&index, Type::INT8), (&snapshot, Type::BYTEA)];
+            let parameters: [Parameter<'_>; _] = [(&index, Type::INT8), (&snapshot, Type::BYTEA)];
             self.query(WRITE_SNAPSHOT_SQL, &parameters, SNAPSHOT_TIMEOUT)
                 .await
                 .map(drop)
         })
     }
-}
-
-fn column<'a, T: FromSql<'a>>(row: &'a Row, index: usize) -> Result<T, StoreError> {
-    row.try_get(index)
-        .map_err(|error| StoreError::Unknown(PostgresError::from(error).to_string()))
 }

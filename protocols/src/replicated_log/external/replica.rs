@@ -50,26 +50,26 @@ pub(super) enum Request {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Entry {
+pub(super) struct Entry {
     /// A random number that tells this entry from one that has replaced it after a data loss.
-    id: u64,
-    token_floor: u64,
-    commands: Vec<Bytes>,
+    pub(super) id: u64,
+    pub(super) token_floor: u64,
+    pub(super) commands: Vec<Bytes>,
 }
 
 /// The last entry that a state machine has applied.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
-struct Applied {
-    position: Position,
-    id: u64,
+pub(super) struct Applied {
+    pub(super) position: Position,
+    pub(super) id: u64,
     /// The highest floor of all entries so far.
-    token_floor: u64,
+    pub(super) token_floor: u64,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Snapshot {
-    applied: Applied,
-    state: Bytes,
+pub(super) struct Snapshot {
+    pub(super) applied: Applied,
+    pub(super) state: Bytes,
 }
 
 /// The requests that share one round trip to the store.
@@ -498,7 +498,7 @@ impl From<CodecError> for Error {
     }
 }
 
-fn encode(value: &impl Serialize) -> Result<Bytes, CodecError> {
+pub(super) fn encode(value: &impl Serialize) -> Result<Bytes, CodecError> {
     codec::encode_unverified(FORMAT_VERSION, value).map(Bytes::from)
 }
 

@@ -26,6 +26,24 @@ pub trait LogStore: Debug + Send + Sync + 'static {
     fn write_snapshot(&self, index: u64, snapshot: Bytes) -> BoxFuture<'_, Result<(), StoreError>>;
 }
 
+impl LogStore for Box<dyn LogStore> {
+    fn sync(
+        &self,
+        from: Position,
+        entry: Option<Bytes>,
+    ) -> BoxFuture<'_, Result<Page, StoreError>> {
+        (**self).sync(from, entry)
+    }
+
+    fn read_snapshot(&self) -> BoxFuture<'_, Result<Bytes, StoreError>> {
+        (**self).read_snapshot()
+    }
+
+    fn write_snapshot(&self, index: u64, snapshot: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
+        (**self).write_snapshot(index, snapshot)
+    }
+}
+
 /// The position of an entry. The default is the position before the first entry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {

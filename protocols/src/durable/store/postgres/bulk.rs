@@ -23,6 +23,7 @@ use crate::durable::store::databases::Catalog;
 use crate::durable::store::{TAIL, has_tail};
 use crate::postgres_client::placement::{ACTIVE, IMPORTING, Placement, Record};
 use crate::postgres_client::{Postgres, PostgresPool, PostgresTransaction, ShardRange};
+use crate::replicated_log::external::{ClusterState, ConvertedLog};
 
 /// The size of the rows in one message of a `COPY`.
 const COPY_SIZE: usize = 256 << 10;
@@ -131,6 +132,7 @@ impl BulkDatabases {
 
                 let store_id = store_id.get_or_insert_with(|| record.store_id.clone());
                 Placement::new(store_id, *shards, shard_count).verify(Some(&record))?;
+                ClusterState::expect(&transaction, postgres.coordination).await?;
                 Ok(BulkDatabase::new(*shards, transaction))
             })
         };
@@ -138,12 +140,24 @@ impl BulkDatabases {
         list.iter().map(open).collect::<Result<_, _>>().map(Self)
     }
 
+    /// Returns the ID of the cluster, if it runs on PostgreSQL alone.
+    pub(crate) fn cluster_id(&self) -> Result<Option<u8>, Failure> {
+        let first = &self.0[0];
+        let read = async { Ok(ClusterState::read(&first.transaction).await?) };
+        Ok(run(first.shards, read)?.map(|state| state.cluster_id))
+    }
+
     /// Describes the data that is not in the entity store.
     pub(crate) fn other_data(&self) -> Result<Vec<String>, Failure> {
+        let logs = match self.cluster_id()? {
+            Some(_) => "the locks, the replicated logs and the decisions of transactions",
+            None => "the decisions of transactions",
+        };
+
         let mut found = Vec::new();
         let tables = [
             ("greenroom_journal", "the journals of single nodes"),
-            ("greenroom_logs", "the decisions of transactions"),
+            ("greenroom_logs", logs),
         ];
 
         for database in &self.0 {
@@ -207,13 +221,16 @@ impl BulkDatabases {
                 let record = Record::read(&transaction).await?;
                 // An attempt can have ended between the commits of two databases.
                 let is_own = record.state == IMPORTING || record.store_id == store_id;
-                if !is_own || has_rows(&transaction, "greenroom_writers").await? {
+                let is_used = has_rows(&transaction, "greenroom_writers").await?
+                    || (is_own && has_rows(&transaction, "greenroom_leaders").await?);
+                if !is_own || is_used {
                     return Err("it is not empty; use another database or `cluster.name`".into());
                 }
 
                 let ShardRange { start, end } = shards;
                 let reset = format!(
-                    "TRUNCATE greenroom_records, greenroom_shards, greenroom_entity_types;
+                    "TRUNCATE greenroom_records, greenroom_shards, greenroom_entity_types,
+                    greenroom_cluster, greenroom_logs, greenroom_log_entries, greenroom_log_snapshots;
                 ALTER TABLE greenroom_records DROP CONSTRAINT greenroom_records_pkey;
                 UPDATE greenroom_database SET
                     store_id = '{store_id}', shard_count = {shard_count}, state = '{ACTIVE}',
@@ -225,6 +242,23 @@ impl BulkDatabases {
         };
 
         list.iter().map(open).collect::<Result<_, _>>().map(Self)
+    }
+
+    /// Makes the import a cluster on PostgreSQL alone.
+    pub(crate) fn create_cluster(&self, cluster_id: u8) -> Result<(), Failure> {
+        let first = &self.0[0];
+        let insert = format!("INSERT INTO greenroom_cluster VALUES ({cluster_id})");
+        run(first.shards, async {
+            Ok(first.transaction.batch_execute(&insert).await?)
+        })
+    }
+
+    /// Adds `log` to the cluster that [`create_cluster`](Self::create_cluster) has created.
+    pub(crate) fn insert_log(&self, log: &ConvertedLog) -> Result<(), Failure> {
+        let first = &self.0[0];
+        run(first.shards, async {
+            Ok(log.insert(&first.transaction).await?)
+        })
     }
 
     /// Indexes the imported records. One sort costs much less than an insertion for each.
