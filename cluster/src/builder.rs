@@ -17,7 +17,7 @@ use greenroom_protocols::sharding::ShardingConfig;
 use greenroom_protocols::two_phase::{self, TwoPhaseConfig};
 
 use crate::backend::storage::{self, OpenStores};
-use crate::backend::{Backend, Providers};
+use crate::backend::{Backend, Preparation, Providers};
 use crate::cluster::Cluster;
 use crate::config::{Config, TlsConfig};
 use crate::error::ClusterError;
@@ -120,7 +120,8 @@ impl ClusterBuilder {
     }
 
     /// Sets `cluster.id`, the ID of the latest recovery. Nodes with different IDs refuse to
-    /// connect. Default: 0, for a cluster that was never recovered.
+    /// connect. Default: 0, for a cluster that was never recovered. On PostgreSQL alone, nodes read
+    /// the ID from the database, and this is the lowest one that they accept.
     ///
     /// See `docs/cluster/backup.md`.
     pub fn cluster_id(mut self, id: u8) -> Self {
@@ -129,7 +130,8 @@ impl ClusterBuilder {
     }
 
     /// Sets `cluster.voters`: the name and `HOST:PORT` of each node that votes in the replicated
-    /// logs. Use the same odd number of voters on all nodes. Default: this node alone.
+    /// logs. Use the same odd number of voters on all nodes. Default: this node alone, or no
+    /// voters if there is a database or etcd.
     pub fn voters<N, A>(mut self, voters: impl IntoIterator<Item = (N, A)>) -> Self
     where
         N: Into<String>,
@@ -143,14 +145,16 @@ impl ClusterBuilder {
     }
 
     /// Sets `node.name`, a lowercase host name that is unique in the cluster and stays the same
-    /// across restarts. Required in a cluster of several nodes. Default: `local`.
+    /// across restarts. Required with several voters and with etcd. Default: `local`, or on
+    /// PostgreSQL alone, a new random name at each start.
     pub fn node_name(mut self, name: impl Into<String>) -> Self {
         self.config.node_name = Some(name.into());
         self.set_by("node.name", "node_name")
     }
 
     /// Sets `node.listen`, the `HOST:PORT` to bind. Default: the [advertised](Self::advertise)
-    /// address, or else a free port on `127.0.0.1`.
+    /// address, or else a free port on `127.0.0.1`. On PostgreSQL alone, that port is on the
+    /// address from which this host reaches the database.
     pub fn listen(mut self, address: impl Into<String>) -> Self {
         self.config.listen = Some(address.into());
         self.set_by("node.listen", "listen")
@@ -196,7 +200,8 @@ impl ClusterBuilder {
         self.apply(|config| config.set("etcd.endpoints", &endpoints, "`ClusterBuilder::etcd`"))
     }
 
-    /// Sets `postgres.url`, the PostgreSQL database that stores events and journals. Default: none.
+    /// Sets `postgres.url`, the PostgreSQL database that stores entities, sagas and journals.
+    /// Without voters or etcd, it is also all that the nodes need to form a cluster. Default: none.
     ///
     /// See `docs/cluster/postgres.md`.
     #[cfg(feature = "postgres")]
@@ -229,7 +234,8 @@ impl ClusterBuilder {
         self.set_by("raft", "raft")
     }
 
-    /// Sets the shard count, lease duration and hashing. Use the same shard count on all nodes.
+    /// Sets the shard count, lease duration and hashing. Use the same shard count on all nodes. On
+    /// PostgreSQL alone, the default lease duration stands for 2.5 times `postgres.lease_ttl`.
     pub fn sharding(mut self, config: ShardingConfig) -> Self {
         self.config.sharding = config;
         self.set_by("sharding", "sharding")
@@ -281,8 +287,8 @@ impl ClusterBuilder {
     ///
     /// Returns [`ClusterError::Config`] or [`ClusterError::Read`] if a setting is invalid, the
     /// address cannot be bound, or the data directory is unusable, belongs to another node, or
-    /// stays in use for 10 s, or the database or etcd cannot be reached, or etcd knows a running
-    /// node of the same name. Returns [`ClusterError::Corrupt`] if a file in the data directory is
+    /// stays in use for 10 s, or the database or etcd cannot be reached or knows a running node of
+    /// the same name. Returns [`ClusterError::Corrupt`] if a file in the data directory is
     /// damaged. Shut `system` down afterwards, to release the port and the files.
     ///
     /// # Cancel safety
@@ -293,23 +299,63 @@ impl ClusterBuilder {
             return Err(error);
         }
 
+        self.config.apply_backend_defaults();
         let origins = take(&mut self.config.origins);
         self.start_node(system)
             .await
             .map_err(|error| origins.explain(error))
     }
 
+    /// Raises the ID of a cluster on PostgreSQL alone to `id`, after its database was restored or
+    /// has lost commits. `greenroom raise-cluster-id` calls it.
+    ///
+    /// `id` must be higher than that of every earlier recovery, including those after the backup.
+    /// Running nodes stop. Nodes that start issue higher fencing tokens than any lost one, and pause
+    /// tasks, timers and sagas until they are resumed. See `docs/cluster/postgres.md#restores`.
+    ///
+    /// ```no_run
+    /// # async fn demo() -> Result<(), greenroom::cluster::ClusterError> {
+    /// let settings = greenroom::cluster::Cluster::builder().env(std::env::vars_os());
+    /// settings.raise_cluster_id(1).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError::Config`] if the settings are not those of such a cluster, the
+    /// database is unavailable for 30 s, or its ID is not below `id`.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the ID may have been raised.
+    #[cfg(feature = "postgres")]
+    pub async fn raise_cluster_id(self, id: u8) -> Result<(), ClusterError> {
+        self.raise_cluster_id_boxed(id).await
+    }
+
+    #[cfg(feature = "postgres")]
+    fn raise_cluster_id_boxed(self, id: u8) -> BoxFuture<'static, Result<(), ClusterError>> {
+        Box::pin(async move {
+            match self.error {
+                Some(error) => Err(error),
+                None => crate::backend::raise_cluster_id(&self.config, id).await,
+            }
+        })
+    }
+
     fn start_node(self, system: &System) -> BoxFuture<'_, Result<Cluster, ClusterError>> {
         Box::pin(async move {
-            let config = self.config;
+            let mut config = self.config;
             config.validate()?;
             self.gossip
                 .validate()
                 .map_err(|error| ClusterError::in_section("gossip", &error))?;
 
+            let preparation = Preparation::new(&mut config).await?;
             let topology = Topology::new(&config)?;
             let identity = config.tls.load()?;
-            let node = (self.configure_node)(node_builder(&config, &topology, identity.as_ref()));
+            let node = node_builder(&config, &topology, identity.as_ref());
+            let node = (self.configure_node)(preparation.secure(node));
 
             // The node starts before the data is claimed, so that a name for which the certificate
             // is invalid is not recorded.
@@ -324,7 +370,7 @@ impl ClusterBuilder {
 
             // Opened before the node gossips, so that one whose data is refused never becomes a
             // member.
-            let providers = Providers::open(&local, &config, self.storage).await?;
+            let providers = Providers::open(&local, &config, self.storage, preparation).await?;
             let membership = start_membership(&local, self.gossip, self.metadata).await?;
             two_phase::enable_discovery(&local.node)
                 .await

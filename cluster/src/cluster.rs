@@ -92,8 +92,12 @@ impl Cluster {
 
     /// Returns this node's journal `name`, which is durable but not replicated. It is stored in the
     /// data directory, or under the node's name in PostgreSQL.
-    #[must_use]
-    pub fn journal(&self, name: &str) -> Journal {
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError::Config`] if the node has generated its name, because no later process
+    /// would find the journal. Set `node.name`.
+    pub fn journal(&self, name: &str) -> Result<Journal, ClusterError> {
         self.backend().journal(name)
     }
 

@@ -64,7 +64,7 @@ impl Cluster {
     /// `NoLeader` until then. The method waits for them for at most 2 s, and the node is ready
     /// meanwhile, so a release that adds a log can be deployed and rolled back one node at a time.
     ///
-    /// On etcd, call it only on the nodes that use the log. It waits for no others.
+    /// Without voters, call it only on the nodes that use the log. It waits for no others.
     ///
     /// # Errors
     ///
@@ -629,7 +629,7 @@ impl Cluster {
     /// # Errors
     ///
     /// Returns [`ClusterError`] if `name` is invalid or in use, the journal is unusable, or the
-    /// cluster runs on etcd, where it has no voters.
+    /// cluster has no voters, because it runs on etcd or on PostgreSQL alone.
     ///
     /// # Cancel safety
     ///
@@ -671,7 +671,7 @@ impl Cluster {
         let start = async {
             #[cfg(feature = "testkit")]
             self.register_types(name, Registered::log::<A>());
-            let journal = self.journal(&format!("greenroom/pbft/{name}"));
+            let journal = self.journal(&format!("greenroom/pbft/{name}"))?;
             let cluster = &self.0.config.cluster_name;
             Ok(Pbft::start(self.membership(), cluster, name, &journal, config).await?)
         };
@@ -684,13 +684,13 @@ impl Cluster {
     /// See `docs/protocols/crdt.md`.
     ///
     /// Unless `config` lists initial nodes, its voters are those of the cluster, or are kept in
-    /// etcd. A durable replicator uses a node-local [journal](Self::journal). See
+    /// etcd or PostgreSQL. A durable replicator uses a node-local [journal](Self::journal). See
     /// `docs/protocols/crdt.md#voters`.
     ///
     /// # Errors
     ///
-    /// Returns [`ClusterError`] if the name is invalid or in use, `config` is invalid, or the
-    /// stored values cannot be read.
+    /// Returns [`ClusterError`] if the name is invalid or in use, `config` is invalid, the stored
+    /// values cannot be read, or the node would vote or store under a generated name.
     ///
     /// # Cancel safety
     ///

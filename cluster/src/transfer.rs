@@ -55,7 +55,8 @@ impl ClusterBuilder {
     /// databases of this node, and reads the entities back. `greenroom import` calls it.
     ///
     /// The store and `sharding.shard_count` may differ from those of the export, and `cluster.id`
-    /// must be higher. Import on **one** voter. The others join it when they start empty.
+    /// must be higher. Import on **one** voter. The others join it when they start empty. A cluster
+    /// on PostgreSQL alone gets the next ID by itself, and needs no data directory.
     ///
     /// # Errors
     ///

@@ -44,7 +44,7 @@ pub async fn run(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let saga = order_saga(is_upgraded, &inventories, &bank, &pipeline)?;
     let orders = cluster.sagas("orders", saga).await?;
 
-    let wallet = Arc::new(TransactionalTable::new(cluster.journal("wallet")));
+    let wallet = Arc::new(TransactionalTable::new(cluster.journal("wallet")?));
     cluster
         .participant(&wallet::participant_key(&name), Arc::clone(&wallet))
         .await?;

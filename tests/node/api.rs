@@ -10,11 +10,13 @@
 //! | `PUT /kv/{key}?version=N` | The same if the version is `N` (0: absent), or else 409 |
 //! | `GET /kv/{key}` | The value and an `x-version` header, or 404 |
 //! | `POST /locks/{name}` | The fencing token, after acquiring and releasing the lock |
+//! | `GET /starts` | How often a counter has started on this node |
 //!
 //! After 503, the client may repeat the request on any node. After 504, the request may have taken
 //! effect, and repeating it is not safe.
 
 use std::fmt::Display;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -42,6 +44,7 @@ pub struct Components {
     pub cluster: Cluster,
     pub store: ReplicatedLog<KeyValue>,
     pub counters: DurableEntities<Counter>,
+    pub starts: Arc<AtomicU64>,
 }
 
 /// The API, which answers 503 until it is [opened](Self::open).
@@ -61,6 +64,7 @@ impl Api {
             )
             .route("/kv/{key}", get(read).put(write))
             .route("/locks/{name}", post(fencing_token))
+            .route("/starts", get(starts))
             .with_state(self.clone())
     }
 
@@ -162,6 +166,10 @@ async fn fencing_token(State(api): State<Api>, Path(name): Path<String>) -> Resu
         .map_err(retry)?;
     let fenced = fenced.ok_or_else(|| retry("the lease has expired"))?;
     Ok(fenced.epoch().number().to_string())
+}
+
+async fn starts(State(api): State<Api>) -> Result {
+    Ok(api.components()?.starts.load(Ordering::Relaxed).to_string())
 }
 
 /// Rejects a request that would take effect again if it were repeated.

@@ -3,6 +3,7 @@
 #[path = "../../cli/template/src/prometheus.rs"]
 mod prometheus;
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 use std::{env, io};
@@ -96,11 +97,20 @@ async fn start(
 
 async fn start_components(cluster: Cluster) -> Result<Components, ClusterError> {
     let store = cluster.log("kv").await?;
-    let counters = cluster.durable(|_| Counter).await?;
+
+    let starts = Arc::<AtomicU64>::default();
+    let count = Arc::clone(&starts);
+    let counter = move |_: &_| {
+        count.fetch_add(1, Ordering::Relaxed);
+        Counter
+    };
+    let counters = cluster.durable(counter).await?;
+
     Ok(Components {
         cluster,
         store,
         counters,
+        starts,
     })
 }
 

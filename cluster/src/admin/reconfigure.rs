@@ -33,8 +33,8 @@ const RETRY_PERIOD: Duration = Duration::from_secs(30);
 /// The time between attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-const NOT_EMBEDDED: &str = "this applies only to the embedded Raft; on etcd or a Kubernetes Lease, \
-                            nodes are not voters, and a leadership moves when its node stops";
+const NOT_EMBEDDED: &str = "this applies only to the embedded Raft; on other backends, nodes are \
+                            not voters, and a leadership moves when its node stops";
 
 type Members = BTreeMap<String, Role>;
 

@@ -5,9 +5,8 @@ use greenroom_protocols::journal::JournalStore;
 use super::handle::Backend;
 #[cfg(feature = "postgres")]
 use super::providers::Data;
-#[cfg(feature = "etcd")]
-use super::providers::Logs;
 use super::storage::Stores;
+use crate::config::BackendKind;
 
 impl Backend {
     /// Returns the store of the replicas, or how to back up the logs instead.
@@ -41,10 +40,14 @@ impl Backend {
     }
 
     fn stores(&self) -> Result<&Stores, &'static str> {
-        #[cfg(feature = "etcd")]
-        if matches!(self.providers.logs, Logs::Etcd(_)) {
-            return Err("this node's data is in etcd; back it up with `etcdctl snapshot save`");
+        match self.providers.kind {
+            BackendKind::Etcd => {
+                Err("this node's data is in etcd; back it up with `etcdctl snapshot save`")
+            }
+            BackendKind::Postgres => {
+                Err("all data of this cluster is in PostgreSQL; back it up with `pg_dump`")
+            }
+            BackendKind::Raft | BackendKind::ElectionOnly => Ok(&self.providers.stores),
         }
-        Ok(&self.providers.stores)
     }
 }

@@ -8,6 +8,7 @@
 //!
 //! A node on etcd without a database records it only when it first uses transactions.
 //! Until then it has no data that could be left behind, so a missing `postgres.url` can be added.
+//! On PostgreSQL alone, the data is where the members are, so there is nothing to check.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -24,10 +25,9 @@ use greenroom_protocols::journal::JournalStore;
 
 use super::handle::Backend;
 use super::providers::Data;
-#[cfg(feature = "etcd")]
-use super::providers::Logs;
 use super::services::Services;
 use super::storage;
+use crate::config::BackendKind;
 use crate::error::ClusterError;
 use crate::node::LogId;
 
@@ -213,8 +213,7 @@ impl Backend {
     /// etcd, `postgres.url` selects where it is.
     pub(crate) fn checked_services(&self) -> BoxFuture<'_, Result<Services, ClusterError>> {
         Box::pin(async move {
-            #[cfg(feature = "etcd")]
-            if matches!(self.providers.logs, Logs::Etcd(_)) {
+            if self.providers.kind == BackendKind::Etcd {
                 self.check_data_location().await?;
             }
             self.services().await
@@ -223,13 +222,18 @@ impl Backend {
 
     async fn retry_data_location(&self, if_unrecorded: IfUnrecorded) -> Result<(), ClusterError> {
         let providers = &self.providers;
+        if providers.kind == BackendKind::Postgres {
+            return Ok(());
+        }
+
         let local = &self.providers.local;
         let check = async {
             // The event log is enough, and the other services may take longer to start.
-            let store = match select(pin!(self.services()), pin!(providers.events.wait())).await {
-                Either::Left((services, _)) => services?.events,
-                Either::Right((events, _)) => events.clone(),
-            };
+            let store =
+                match select(pin!(self.embedded_store()), pin!(providers.events.wait())).await {
+                    Either::Left((store, _)) => store?,
+                    Either::Right((events, _)) => events.clone(),
+                };
 
             let mut retry = Retry::fixed(RETRY_DELAY, &local.system);
             let mut warnings = WarningLimiter::new(WARNING_DELAY).delayed();

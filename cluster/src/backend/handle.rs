@@ -7,9 +7,9 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom::Failure;
 use greenroom_protocols::Membership;
-use greenroom_protocols::durable::store::EntityStore;
 #[cfg(feature = "postgres")]
 use greenroom_protocols::durable::store::PostgresEntityStore;
+use greenroom_protocols::durable::store::{EntityStore, ReplicatedEntityStore};
 use greenroom_protocols::journal::Journal;
 use greenroom_protocols::replicated_log::{
     LeaderElection, LogElectionExt, ReplicatedLog, ReplicatedLogExt, StateMachine,
@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use super::providers::Data;
 #[cfg(feature = "etcd")]
 use super::providers::no_database;
-use super::providers::{Logs, Providers, no_logs};
+use super::providers::{Logs, Providers, needs_name, no_logs};
 use super::services::Services;
 use crate::config::Config;
 use crate::error::ClusterError;
@@ -114,13 +114,13 @@ impl Backend {
         Some(&services.sharding)
     }
 
-    /// Returns some of the other nodes that run according to etcd, each with the time for which
-    /// this one has known that. Empty with Raft, whose leaders notice by themselves that they are
-    /// isolated.
+    /// Returns some of the other nodes that run according to the external store, each with the time
+    /// for which this one has known that. Empty with Raft, whose leaders notice by themselves that
+    /// they are isolated.
     pub(crate) fn registered_peers(&self) -> Vec<(String, Duration)> {
         match &self.providers.logs {
-            #[cfg(feature = "etcd")]
-            Logs::Etcd(etcd) => etcd.peers(),
+            #[cfg(any(feature = "etcd", feature = "postgres"))]
+            Logs::External(member) => member.peers(),
             _ => Vec::new(),
         }
     }
@@ -178,9 +178,7 @@ impl Backend {
         Box::pin(async move {
             let is_new = match &self.providers.logs {
                 Logs::Raft(raft) => raft.is_new(LogId::Application(name)).await?,
-                #[cfg(feature = "etcd")]
-                Logs::Etcd(_) => false,
-                Logs::None => false,
+                _ => false,
             };
 
             if is_new {
@@ -201,14 +199,18 @@ impl Backend {
     }
 
     /// Returns this node's journal `name`, which is durable but not replicated.
-    pub(crate) fn journal(&self, name: &str) -> Journal {
+    pub(crate) fn journal(&self, name: &str) -> Result<Journal, ClusterError> {
+        if self.providers.has_generated_name {
+            return Err(needs_name(&format!("the journal {name:?}")));
+        }
+
         #[cfg(feature = "postgres")]
         if let Data::Postgres(database) = &self.providers.data {
             let node = self.providers.local.node.name();
-            return database.journals.journal(format!("nodes/{node}/{name}"));
+            return Ok(database.journals.journal(format!("nodes/{node}/{name}")));
         }
 
-        self.providers.stores.local.journal(name)
+        Ok(self.providers.stores.local.journal(name))
     }
 
     /// Opens the store of all durable entities.
@@ -222,7 +224,14 @@ impl Backend {
             return Ok(Arc::new(store));
         }
 
-        Ok(Arc::new(self.services().await?.events))
+        Ok(Arc::new(self.embedded_store().await?))
+    }
+
+    /// Waits until the store in the event log has started. A cluster on PostgreSQL alone has none.
+    pub(crate) async fn embedded_store(&self) -> Result<ReplicatedEntityStore, ClusterError> {
+        self.services().await?;
+        let store = self.providers.events.get().cloned();
+        Ok(store.expect("the services include the event log"))
     }
 
     /// Returns whether the configuration has a place for events and sagas.

@@ -6,8 +6,8 @@
 //!
 //! | Choice | Options |
 //! | --- | --- |
-//! | The logs and the voters | Embedded Raft (`raft/`), etcd (`etcd/`), or none on a Lease alone |
-//! | Events, sagas and journals | The logs and the data directory, or PostgreSQL (`postgres.rs`) |
+//! | The logs | Embedded Raft (`raft/`), etcd or PostgreSQL (`external/`), or none on a Lease alone |
+//! | Events, sagas and journals | The logs and the data directory, or PostgreSQL (`postgres/`) |
 //! | The election | The leader of the lock log, or a Kubernetes Lease (`lease.rs`) |
 //!
 //! [`Providers::open`] and [`Backend::start`] make them once. Components ask the [`Backend`] for
@@ -20,6 +20,8 @@ mod data_log;
 mod disk_space;
 #[cfg(feature = "etcd")]
 mod etcd;
+#[cfg(any(feature = "etcd", feature = "postgres"))]
+mod external;
 mod handle;
 #[cfg(feature = "kubernetes")]
 mod lease;
@@ -35,5 +37,7 @@ mod voters;
 
 pub(crate) use data_location::stored_data_logs;
 pub(crate) use handle::Backend;
-pub(crate) use providers::Providers;
+#[cfg(feature = "postgres")]
+pub(crate) use postgres::raise_cluster_id;
+pub(crate) use providers::{Preparation, Providers};
 pub(crate) use services::Services;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use greenroom::Failure;
+use greenroom::remote::NodeBuilder;
 use greenroom_protocols::Membership;
 use greenroom_protocols::durable::store::ReplicatedEntityStore;
 #[cfg(all(feature = "etcd", feature = "postgres"))]
@@ -14,25 +15,28 @@ use parking_lot::Mutex;
 use tokio::sync::SetOnce;
 
 use super::disk_space::DiskSpace;
-#[cfg(feature = "etcd")]
-use super::etcd::Etcd;
+#[cfg(any(feature = "etcd", feature = "postgres"))]
+use super::external::Member;
 #[cfg(feature = "postgres")]
-use super::postgres::Database;
+use super::postgres::{self, Database, Prepared};
 use super::raft::Raft;
 use super::shared_settings;
 use super::storage::{self, OpenStores, Stores};
-use crate::config::Config;
+use crate::config::{BackendKind, Config};
 use crate::error::ClusterError;
 use crate::node::{LocalNode, LogId};
 
 /// A backend that is open, but has started nothing that involves other nodes.
 pub(crate) struct Providers {
     pub(super) local: LocalNode,
+    pub(super) kind: BackendKind,
     pub(super) logs: Logs,
     pub(super) data: Data,
     pub(super) stores: Stores,
     /// `None` if the node has no replicas in `node.data_dir`.
     pub(super) disk: Option<DiskSpace>,
+    /// Whether the node's name will differ after a restart.
+    pub(super) has_generated_name: bool,
     /// The store in the event log, as soon as it has started.
     pub(super) events: SetOnce<ReplicatedEntityStore>,
     /// The names of the data logs in which this node does not vote.
@@ -42,8 +46,9 @@ pub(crate) struct Providers {
 /// The provider of the replicated logs and the voters.
 pub(super) enum Logs {
     Raft(Box<Raft>),
-    #[cfg(feature = "etcd")]
-    Etcd(Arc<Etcd>),
+    /// etcd, or PostgreSQL alone.
+    #[cfg(any(feature = "etcd", feature = "postgres"))]
+    External(Arc<Member>),
     /// The node has only a Kubernetes Lease. Without voters, each Pod of a Deployment would be a
     /// cluster of its own, in which every lock is free.
     None,
@@ -63,7 +68,7 @@ pub(super) enum Data {
 /// Returns the error of a component that needs shared state, on a node with [`Logs::None`].
 pub(super) fn no_logs() -> ClusterError {
     let reason = "a Lease supports only elections and singletons; for other components, also set \
-                  `cluster.voters`, `cluster.expected_voters` or `etcd.endpoints`";
+                  `postgres.url`, `cluster.voters`, `cluster.expected_voters` or `etcd.endpoints`";
     ClusterError::config("kubernetes.lease", reason)
 }
 
@@ -74,6 +79,48 @@ pub(super) fn no_database() -> ClusterError {
     ClusterError::config("postgres.url", reason)
 }
 
+/// Returns the error of `what`, which is kept under the name of a node that has generated its name.
+pub(super) fn needs_name(what: &str) -> ClusterError {
+    let reason = format!(
+        "not set, but {what} belongs to the name of its node, and a generated name changes at each \
+         start; give each node its own name, which stays the same across restarts"
+    );
+    ClusterError::config("node.name", reason)
+}
+
+/// What the backend works out before the node opens its port.
+#[derive(Default)]
+pub(crate) struct Preparation {
+    #[cfg(feature = "postgres")]
+    postgres: Option<Prepared>,
+}
+
+impl Preparation {
+    /// Completes `config` with what a node on PostgreSQL alone reads or chooses by itself.
+    #[cfg(feature = "postgres")]
+    pub(crate) async fn new(config: &mut Config) -> Result<Self, ClusterError> {
+        let mut preparation = Self::default();
+        if config.backend() == BackendKind::Postgres {
+            preparation.postgres = Some(Prepared::new(config).await?);
+        }
+        Ok(preparation)
+    }
+
+    #[cfg(not(feature = "postgres"))]
+    pub(crate) async fn new(_: &mut Config) -> Result<Self, ClusterError> {
+        Ok(Self::default())
+    }
+
+    /// Gives `node` the credentials that the backend provides, if any.
+    pub(crate) fn secure(&self, node: NodeBuilder) -> NodeBuilder {
+        #[cfg(feature = "postgres")]
+        if let Some(prepared) = &self.postgres {
+            return prepared.secure(node);
+        }
+        node
+    }
+}
+
 impl Providers {
     /// Opens the files, or the `custom` storage, and connects to etcd and PostgreSQL. Refuses data
     /// that belongs to another node or cluster.
@@ -81,15 +128,16 @@ impl Providers {
         local: &LocalNode,
         config: &Config,
         custom: Option<OpenStores>,
+        #[cfg_attr(not(feature = "postgres"), allow(unused_variables))] preparation: Preparation,
     ) -> Result<Self, ClusterError> {
-        let has_data_dir = custom.is_none();
+        let kind = config.backend();
+        let has_files = custom.is_none() && kind == BackendKind::Raft;
         let (logs, stores) = open_logs(local, config, custom).await?;
-        let has_files = has_data_dir && matches!(logs, Logs::Raft(_));
 
-        let data = match logs {
-            Logs::Raft(_) | Logs::None => Data::Embedded,
+        let data = match kind {
             #[cfg(feature = "etcd")]
-            Logs::Etcd(_) => Data::None,
+            BackendKind::Etcd => Data::None,
+            _ => Data::Embedded,
         };
 
         #[cfg(feature = "postgres")]
@@ -99,12 +147,22 @@ impl Providers {
             .await?
             .map_or(data, Data::Postgres);
 
+        #[cfg(feature = "postgres")]
+        let logs = match (&data, preparation.postgres) {
+            (Data::Postgres(database), Some(prepared)) => {
+                Logs::External(postgres::join(local, config, database, prepared).await?)
+            }
+            _ => logs,
+        };
+
         Ok(Self {
             local: local.clone(),
+            kind,
             logs,
             data,
             stores,
             disk: has_files.then(|| DiskSpace::new(config)),
+            has_generated_name: config.has_generated_name,
             events: SetOnce::new(),
             remote_logs: Mutex::default(),
         })
@@ -121,8 +179,8 @@ impl Providers {
                 self.data.claim_location(&self.stores.replicated).await?;
                 raft.start_discovery(config, membership).await?;
             }
-            #[cfg(feature = "etcd")]
-            Logs::Etcd(etcd) => etcd.attach(membership),
+            #[cfg(any(feature = "etcd", feature = "postgres"))]
+            Logs::External(member) => member.attach(membership),
             Logs::None => {}
         }
 
@@ -132,9 +190,9 @@ impl Providers {
     /// Returns whether the node is ready only while the log `id` is available. It is not if the log
     /// is in one of several databases, because the node can still serve the shards of the others.
     pub(super) fn needs_log(&self, id: LogId<'_>) -> bool {
-        match (&self.logs, &self.data, id) {
+        match (self.kind, &self.data, id) {
             #[cfg(all(feature = "etcd", feature = "postgres"))]
-            (Logs::Etcd(_), Data::Postgres(database), LogId::Decisions) => {
+            (BackendKind::Etcd, Data::Postgres(database), LogId::Decisions) => {
                 database.databases.list().len() == 1
             }
             _ => true,
@@ -148,25 +206,28 @@ impl Providers {
     ) -> Result<ReplicatedLog<A>, Failure> {
         match &self.logs {
             Logs::Raft(raft) => raft.start_log(id).await,
-            #[cfg(feature = "etcd")]
-            Logs::Etcd(etcd) => {
+            #[cfg(any(feature = "etcd", feature = "postgres"))]
+            Logs::External(member) => {
                 let name = id.name();
                 // This log holds the application's data, and etcd only what coordinates the nodes.
-                #[cfg(feature = "postgres")]
-                if let (Data::Postgres(database), LogId::Decisions) = (&self.data, id) {
+                #[cfg(all(feature = "etcd", feature = "postgres"))]
+                if let (BackendKind::Etcd, Data::Postgres(database), LogId::Decisions) =
+                    (self.kind, &self.data, id)
+                {
                     let store =
                         PostgresLogStore::open(&database.databases.unsharded(), name).await?;
                     // A node without the database has another log of this name, and must not lead.
-                    return Ok(etcd.start_log_in(&format!("postgres/{name}"), store));
+                    return Ok(member.start_log_in(&format!("postgres/{name}"), Box::new(store)));
                 }
 
-                Ok(etcd.start_log(name))
+                Ok(member.start_log(name))
             }
             Logs::None => Err(no_logs().into()),
         }
     }
 }
 
+/// On PostgreSQL alone, it returns no logs yet, because they need the open database.
 async fn open_logs(
     local: &LocalNode,
     config: &Config,
@@ -181,16 +242,22 @@ async fn open_logs(
     #[cfg(feature = "etcd")]
     if config.etcd.is_enabled() {
         shared_settings::check_no_replicas(config)?;
-        let etcd = Etcd::join(local, config).await?;
+        let member = super::etcd::join(local, config).await?;
         if has_data_dir {
             shared_settings::record_etcd_cluster(config);
         }
 
         let stores = custom.unwrap_or_else(|| storage::diskless(config, no_database()));
-        return Ok((Logs::Etcd(etcd), Stores::open(system, stores).await?));
+        return Ok((Logs::External(member), Stores::open(system, stores).await?));
     }
 
-    if config.is_election_only() {
+    #[cfg(feature = "postgres")]
+    if config.backend() == BackendKind::Postgres {
+        let stores = custom.unwrap_or_else(storage::in_database);
+        return Ok((Logs::None, Stores::open(system, stores).await?));
+    }
+
+    if config.backend() == BackendKind::ElectionOnly {
         let stores = custom.unwrap_or_else(|| storage::refusing(no_logs()));
         return Ok((Logs::None, Stores::open(system, stores).await?));
     }

@@ -27,7 +27,7 @@ use tokio::time::{Instant, timeout};
 use super::data_log::{DataLog, ShardLog};
 use super::providers::{Logs, Providers, no_logs};
 use super::raft::split_detector;
-use crate::config::Config;
+use crate::config::{BackendKind, Config};
 use crate::error::ClusterError;
 use crate::node::{AnyLog, LocalNode, LogId, SharedResult};
 
@@ -35,7 +35,6 @@ use crate::node::{AnyLog, LocalNode, LogId, SharedResult};
 #[derive(Clone)]
 pub(crate) struct Services {
     pub(crate) sharding: Sharding,
-    pub(crate) events: ReplicatedEntityStore,
     pub(crate) locks: ReplicatedLog<Locks>,
     pub(crate) decisions: ReplicatedLog<DecisionLog>,
 }
@@ -139,19 +138,27 @@ impl Providers {
         self.local.registry.start(&component, start).await
     }
 
+    /// Starts the event log, and sets [`events`](Self::events).
     async fn start_entity_store(
         self: &Arc<Self>,
         shards: &SetOnce<ShardLog>,
-    ) -> Result<ReplicatedEntityStore, ClusterError> {
-        if !matches!(self.logs, Logs::Raft(_)) {
-            let log = self.start_built_in(LogId::Events).await?;
-            return Ok(ReplicatedEntityStore::new(&log));
-        }
+    ) -> Result<(), ClusterError> {
+        let store = match self.kind {
+            // The entities are in the database, which is also the only place where they could be.
+            BackendKind::Postgres => return Ok(()),
+            BackendKind::Raft => {
+                let proxy = self.start_data_log(LogId::Events, shards).await?;
+                ReplicatedEntityStore::start(&self.local.system, &proxy)
+                    .await
+                    .map_err(|error| ClusterError::start("the entity store", error))?
+            }
+            BackendKind::Etcd | BackendKind::ElectionOnly => {
+                ReplicatedEntityStore::new(&self.start_built_in(LogId::Events).await?)
+            }
+        };
 
-        let proxy = self.start_data_log(LogId::Events, shards).await?;
-        ReplicatedEntityStore::start(&self.local.system, &proxy)
-            .await
-            .map_err(|error| ClusterError::start("the entity store", error))
+        let _ = self.events.set(store);
+        Ok(())
     }
 
     /// Starts the built-in logs and the shard region. The first start waits for all voters.
@@ -167,13 +174,10 @@ impl Providers {
         let start_shards = self.start_built_in(LogId::Shards).inspect_ok(|log| {
             let _ = started.set(log.clone());
         });
-        let start_events = self.start_entity_store(&started).inspect_ok(|store| {
-            let _ = self.events.set(store.clone());
-        });
 
-        let (shards, events, locks, decisions) = try_join4(
+        let (shards, (), locks, decisions) = try_join4(
             start_shards,
-            start_events,
+            self.start_entity_store(&started),
             self.start_built_in(LogId::Locks),
             self.start_built_in(LogId::Decisions),
         )
@@ -201,7 +205,6 @@ impl Providers {
 
         Ok(Services {
             sharding,
-            events,
             locks,
             decisions,
         })

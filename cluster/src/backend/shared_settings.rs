@@ -1,8 +1,9 @@
 //! The settings that can change only while all nodes are stopped.
 //!
 //! Nodes with and without TLS cannot connect, and nodes with different Leases elect two leaders.
-//! Such a node is refused before it takes part in anything. On etcd, it compares its settings with
-//! those of a running node. Otherwise, it cannot ask one, and compares them with its last start.
+//! Such a node is refused before it takes part in anything. On etcd and on PostgreSQL alone, it
+//! compares its settings with those of a running node. Otherwise, it cannot ask one, and compares
+//! them with its last start.
 //!
 //! A node that looks for its cluster under other keys in etcd finds no running node either. Only a
 //! data directory tells it from the first node of a new cluster.
@@ -22,8 +23,7 @@ const ETCD_FILE: &str = "etcd-cluster";
 
 /// Returns one line for each shared setting.
 pub(super) fn describe(config: &Config) -> String {
-    let has_tls = config.tls.identity.is_some() || config.tls.certificate.is_some();
-    let tls = if has_tls { "on" } else { "off" };
+    let tls = if config.tls.is_enabled() { "on" } else { "off" };
     let lease = config.kubernetes.lease.as_deref().unwrap_or("not set");
     format!("tls: {tls}\nkubernetes.lease: {lease}\n")
 }
@@ -129,12 +129,23 @@ fn unusable(path: &Path, error: &io::Error) -> ClusterError {
     ClusterError::config("node.data_dir", reason)
 }
 
-/// Refuses a node on etcd that has been in a cluster on the embedded Raft.
-#[cfg(feature = "etcd")]
+/// Refuses a node without a disk that has been in a cluster on the embedded Raft.
+#[cfg(any(feature = "etcd", feature = "postgres"))]
 pub(super) fn check_no_replicas(config: &Config) -> Result<(), ClusterError> {
     let replicas = config.data_dir.join(super::storage::REPLICATED_DIR);
     if !replicas.exists() {
         return Ok(());
+    }
+
+    #[cfg(feature = "postgres")]
+    if !config.etcd.is_enabled() {
+        let reason = format!(
+            "is set without voters, but {} has data of the embedded Raft; to keep Raft, set \
+             `cluster.voters`, or else move the data with `greenroom export` and `greenroom import`, \
+             and move that directory aside",
+            replicas.display()
+        );
+        return Err(ClusterError::config(config.postgres.key(), reason));
     }
 
     let reason = format!(

@@ -128,6 +128,12 @@ pub(super) fn diskless(config: &Config, no_database: ClusterError) -> OpenStores
     custom(replicated, local)
 }
 
+/// Returns the stores of a node on PostgreSQL alone, which opens no files.
+#[cfg(feature = "postgres")]
+pub(super) fn in_database() -> OpenStores {
+    custom(NoStorage::with_database(), NoStorage::with_database())
+}
+
 /// Returns stores that open no files. A write fails with `error`.
 pub(crate) fn refusing(error: ClusterError) -> OpenStores {
     custom(NoStorage(error.clone()), NoStorage(error))

@@ -15,6 +15,7 @@ use greenroom_protocols::inspect::list_journals;
 use greenroom_protocols::journal::{
     FileStorage, MemoryDisk, MemoryStorage, RecordKey, Storage, StorageError,
 };
+use greenroom_protocols::replicated_log::NodeName;
 use tempfile::NamedTempFile;
 
 use super::data_location::{self, EMBEDDED};
@@ -22,7 +23,7 @@ use super::storage::{
     self, CLUSTER_ID, CLUSTER_NAME, LOCAL_DIR, NODE_NAME, REPLICATED_DIR, SHARD_COUNT,
 };
 use crate::bootstrap::BOOTSTRAP_JOURNAL;
-use crate::config::Config;
+use crate::config::{BackendKind, Config};
 use crate::node::{LogId, Topology};
 
 const ALL_RECORDS: std::ops::RangeInclusive<RecordKey> = RecordKey {
@@ -76,15 +77,18 @@ pub(crate) fn export(
     };
 
     let mut voters = Vec::new();
-    if config.etcd.is_enabled() {
-        export
-            .left_behind
-            .push("the locks and replicated logs in etcd".to_owned());
-    } else {
-        for directory in [&config.data_dir].into_iter().chain(other_voters) {
-            voters.push(open_voter(config, directory, &mut export)?);
+    match config.backend() {
+        BackendKind::Etcd => {
+            let logs = "the locks and replicated logs in etcd".to_owned();
+            export.left_behind.push(logs);
         }
-        check_voters_stopped(config)?;
+        BackendKind::Postgres => {}
+        BackendKind::Raft | BackendKind::ElectionOnly => {
+            for directory in [&config.data_dir].into_iter().chain(other_voters) {
+                voters.push(open_voter(config, directory, &mut export)?);
+            }
+            check_voters_stopped(config)?;
+        }
     }
 
     let path = absolute(path)?;
@@ -197,10 +201,7 @@ pub(crate) fn import(
     progress: Progress<'_>,
 ) -> Result<Transfer, Failure> {
     check(config)?;
-    let topology = Topology::new(config)?;
-    if !topology.is_voter() {
-        return Err("`node.name` is not in `cluster.voters`; import on a voter".into());
-    }
+    let node = importing_node(config)?;
 
     let mut file = File::open(path)?;
     let shard_count = config.sharding.values().shard_count;
@@ -212,7 +213,7 @@ pub(crate) fn import(
             .map(LogId::name)
             .into(),
         claims: vec![
-            (NODE_NAME, topology.name.to_string()),
+            (NODE_NAME, node.to_string()),
             (CLUSTER_NAME, config.cluster_name.clone()),
             (CLUSTER_ID, config.cluster_id.to_string()),
             (SHARD_COUNT, shard_count.to_string()),
@@ -224,9 +225,14 @@ pub(crate) fn import(
         ..Import::default()
     };
 
+    if config.backend() == BackendKind::Postgres {
+        let staging = &mut MemoryStorage::with_disk(&MemoryDisk::default());
+        return import.run(&mut file, &node, staging, progress);
+    }
+
     if config.etcd.is_enabled() {
         let discarded = &mut MemoryStorage::with_disk(&MemoryDisk::default());
-        let mut summary = import.run(&mut file, &topology.name, discarded, progress)?;
+        let mut summary = import.run(&mut file, &node, discarded, progress)?;
         let describe = |name| format!("the log {name:?}, which cannot be imported into etcd");
         summary
             .left_behind
@@ -246,7 +252,21 @@ pub(crate) fn import(
     // The node deletes the temporary files that it finds here.
     import.scratch = storage.directory().unwrap_or(directory);
     fs::create_dir_all(&import.scratch)?;
-    import.run(&mut file, &topology.name, &mut storage, progress)
+    import.run(&mut file, &node, &mut storage, progress)
+}
+
+/// Returns the node that gets the replicas of an import.
+fn importing_node(config: &Config) -> Result<NodeName, Failure> {
+    // No node does, and the nodes may not have chosen their addresses yet.
+    if config.backend() == BackendKind::Postgres {
+        return Ok("import".parse()?);
+    }
+
+    let topology = Topology::new(config)?;
+    if !topology.is_voter() {
+        return Err("`node.name` is not in `cluster.voters`; import on a voter".into());
+    }
+    Ok(topology.name)
 }
 
 /// Opens the empty storage in `path`, after deleting what an interrupted import has left there.

@@ -21,6 +21,8 @@ use greenroom_protocols::replicated_log::NodeName;
 
 use super::handle::Backend;
 use super::providers::Logs;
+#[cfg(all(feature = "crdt", any(feature = "etcd", feature = "postgres")))]
+use super::providers::needs_name;
 #[cfg(any(feature = "crdt", feature = "paxos"))]
 use super::providers::no_logs;
 use super::raft::Raft;
@@ -56,11 +58,11 @@ impl Backend {
         Box::pin(async move {
             let voters = match &self.providers.logs {
                 Logs::Raft(raft) => raft.agreed_voters().await,
-                #[cfg(feature = "etcd")]
-                Logs::Etcd(_) => {
-                    let reason = "a Paxos register needs voters with disks, and a cluster on etcd \
-                                  has none; write the value to a replicated log instead";
-                    return Err(ClusterError::config("etcd.endpoints", reason));
+                #[cfg(any(feature = "etcd", feature = "postgres"))]
+                Logs::External(_) => {
+                    let reason = "a Paxos register needs voters with disks, and this cluster has \
+                                  none; write the value to a replicated log instead";
+                    return Err(ClusterError::config(self.providers.kind.key(), reason));
                 }
                 Logs::None => return Err(no_logs()),
             };
@@ -83,7 +85,8 @@ impl Backend {
         let journal = config
             .values()
             .is_durable
-            .then(|| self.journal(&format!("greenroom/replicator/{name}")));
+            .then(|| self.journal(&format!("greenroom/replicator/{name}")))
+            .transpose()?;
 
         match &self.providers.logs {
             _ if !config.values().initial_nodes.is_empty() => {}
@@ -96,9 +99,14 @@ impl Backend {
 
                 config = config.initial_nodes(raft.agreed_voters().await);
             }
-            #[cfg(feature = "etcd")]
-            Logs::Etcd(etcd) => {
-                let voters = etcd.replicator_voters(name);
+            #[cfg(any(feature = "etcd", feature = "postgres"))]
+            Logs::External(member) => {
+                // A voter that has crashed counts until it returns.
+                if self.providers.has_generated_name {
+                    return Err(needs_name("the vote of a replica").into());
+                }
+
+                let voters = member.replicator_voters(name);
                 let source = std::sync::Arc::clone(&voters);
                 let replicator =
                     Replicator::start_with_voters(members, name, config, journal, source).await?;

@@ -13,7 +13,7 @@ use super::disk::Size;
 use super::etcd::{self, Endpoints, Password};
 use super::expected_voters::CountOrNames;
 use super::memory;
-use super::postgres::{self, DatabaseList};
+use super::postgres::{self, DatabaseList, lease_ttl};
 use super::settings::Config;
 
 macro_rules! set {
@@ -120,6 +120,7 @@ document! {
     postgres: PostgresSection {
         url: Secret => postgres.url = |Secret(url)| postgres::url(&url),
         databases: DatabaseList => postgres.databases = DatabaseList::check,
+        lease_ttl: HumanDuration => postgres.lease_ttl = |HumanDuration(ttl)| lease_ttl(ttl),
     }
     admin: AdminSection {
         listen: String => admin.listen = admin_listen,

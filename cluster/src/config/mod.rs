@@ -32,4 +32,4 @@ pub(crate) use health::HealthConfig;
 pub(crate) use kubernetes::KubernetesConfig;
 #[cfg(feature = "postgres")]
 pub(crate) use postgres::Adjustment;
-pub(crate) use settings::{Config, TlsConfig};
+pub(crate) use settings::{BackendKind, Config, TlsConfig};

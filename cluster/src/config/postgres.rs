@@ -1,6 +1,8 @@
 //! [`PostgresConfig`]: the `postgres` section.
 
 use std::fmt;
+use std::ops::RangeInclusive;
+use std::time::Duration;
 
 #[cfg(feature = "postgres")]
 use greenroom_protocols::postgres::{Postgres, ShardRange};
@@ -20,12 +22,28 @@ const NO_FEATURE: &str = "enable the `postgres` feature of greenroom";
 
 const EXPECTED: &str = r#"expected an array such as [{ url = "URL", shards = "0-255" }]"#;
 
-#[derive(Debug, Default)]
+/// A node runs ten rounds per TTL, and a handshake between nodes waits for up to two of them.
+const LEASE_TTLS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(60);
+
+#[derive(Debug)]
 pub(crate) struct PostgresConfig {
     pub(super) url: Option<Postgres>,
     pub(super) databases: Option<Vec<(Postgres, ShardRange)>>,
+    pub(crate) lease_ttl: Duration,
     #[cfg(feature = "postgres")]
     pub(crate) adjustment: Option<Adjustment>,
+}
+
+impl Default for PostgresConfig {
+    fn default() -> Self {
+        Self {
+            url: None,
+            databases: None,
+            lease_ttl: Duration::from_secs(4),
+            #[cfg(feature = "postgres")]
+            adjustment: None,
+        }
+    }
 }
 
 /// Changes the settings of each database.
@@ -93,6 +111,13 @@ impl PostgresConfig {
         let _ = shard_count;
         Ok(())
     }
+}
+
+pub(super) fn lease_ttl(ttl: Duration) -> Result<Duration, String> {
+    if !LEASE_TTLS.contains(&ttl) {
+        return Err("use a duration from 1 to 60 seconds".to_owned());
+    }
+    Ok(ttl)
 }
 
 #[cfg(feature = "postgres")]

@@ -30,6 +30,31 @@ const MIN_LEASE: Duration = Duration::from_millis(100);
 /// The longest lease, which keeps deadlines from overflowing.
 const MAX_LEASE: Duration = Duration::from_hours(24);
 
+/// What keeps the logs and the members of a cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum BackendKind {
+    /// The voters, or a single node.
+    Raft,
+    Etcd,
+    /// PostgreSQL alone.
+    Postgres,
+    /// Nothing. The node has only a Kubernetes Lease.
+    ElectionOnly,
+}
+
+impl BackendKind {
+    /// Returns the key that selects this backend.
+    #[cfg(all(feature = "paxos", any(feature = "etcd", feature = "postgres")))]
+    pub(crate) const fn key(self) -> &'static str {
+        match self {
+            Self::Raft => "cluster.voters",
+            Self::Etcd => "etcd.endpoints",
+            Self::Postgres => "postgres.url",
+            Self::ElectionOnly => "kubernetes.lease",
+        }
+    }
+}
+
 /// All settings of a node, not yet validated.
 #[derive(Debug)]
 pub(crate) struct Config {
@@ -41,6 +66,8 @@ pub(crate) struct Config {
     pub(crate) must_exist: bool,
     pub(crate) discovery: DiscoveryConfig,
     pub(crate) node_name: Option<String>,
+    /// Whether the start has filled in `node_name`.
+    pub(crate) has_generated_name: bool,
     pub(crate) listen: Option<String>,
     pub(crate) advertise: Option<String>,
     pub(crate) data_dir: PathBuf,
@@ -83,6 +110,7 @@ impl Default for Config {
             must_exist: false,
             discovery: DiscoveryConfig::default(),
             node_name: None,
+            has_generated_name: false,
             listen: None,
             advertise: None,
             data_dir: "greenroom-data".into(),
@@ -120,10 +148,31 @@ impl Config {
         self.postgres.is_enabled()
     }
 
-    /// Returns whether the node has a Kubernetes Lease, but nowhere to keep shared state.
-    pub(crate) fn is_election_only(&self) -> bool {
-        let has_voters = !self.voters.is_empty() || self.expected_voters.is_some();
-        self.kubernetes.lease.is_some() && !has_voters && !self.etcd.is_enabled()
+    pub(crate) fn backend(&self) -> BackendKind {
+        if self.etcd.is_enabled() {
+            BackendKind::Etcd
+        } else if !self.voters.is_empty() || self.expected_voters.is_some() {
+            BackendKind::Raft
+        } else if self.uses_postgres() {
+            BackendKind::Postgres
+        } else if self.kubernetes.lease.is_some() {
+            BackendKind::ElectionOnly
+        } else {
+            BackendKind::Raft
+        }
+    }
+
+    /// Applies the defaults that depend on the backend, once all sources have been applied.
+    pub(crate) fn apply_backend_defaults(&mut self) {
+        let default = ShardingConfig::default().values().lease_duration;
+        let is_set = self.origins.has("sharding.lease_duration")
+            || self.sharding.values().lease_duration != default;
+
+        // A shard lease must outlast the election of a new coordinator, which takes over a TTL.
+        if self.backend() == BackendKind::Postgres && !is_set {
+            let lease = self.postgres.lease_ttl * 5 / 2;
+            self.sharding = self.sharding.clone().lease_duration(lease);
+        }
     }
 
     /// Checks the settings that concern neither addresses nor files.
@@ -134,8 +183,11 @@ impl Config {
         }
 
         self.etcd.validate(self)?;
-        if self.must_exist && (self.etcd.is_enabled() || self.is_election_only()) {
-            let reason = "applies only to the embedded Raft; remove this key";
+        self.validate_postgres_alone()?;
+
+        let backend = self.backend();
+        if self.must_exist && matches!(backend, BackendKind::Etcd | BackendKind::ElectionOnly) {
+            let reason = "applies only to the embedded Raft and to PostgreSQL; remove this key";
             return refuse("cluster.must_exist", reason.to_owned());
         }
 
@@ -143,7 +195,7 @@ impl Config {
         let lists_pods = self.discovery.pod_selector.is_some();
         self.kubernetes.validate(lists_pods)?;
 
-        if self.is_election_only() && self.node_name.is_none() {
+        if backend == BackendKind::ElectionOnly && self.node_name.is_none() {
             let reason =
                 "not set; give each candidate for the Lease its own name, such as its Pod's";
             return refuse("node.name", reason.to_owned());
@@ -176,6 +228,32 @@ impl Config {
         self.validate_shards()
     }
 
+    /// Refuses keys that contradict whether the cluster runs on PostgreSQL alone.
+    fn validate_postgres_alone(&self) -> Result<(), ClusterError> {
+        let refuse = |key, reason: &str| Err(ClusterError::config(key, reason));
+        if self.backend() != BackendKind::Postgres {
+            if self.postgres.lease_ttl != PostgresConfig::default().lease_ttl {
+                let reason = "applies only to a cluster on PostgreSQL alone; remove this key";
+                return refuse("postgres.lease_ttl", reason);
+            }
+            return Ok(());
+        }
+
+        if let Some(key) = self.discovery.sources().next() {
+            let reason = "nodes find each other through PostgreSQL; remove this key, or set \
+                          `cluster.expected_voters` to use Raft";
+            return refuse(key, reason);
+        }
+
+        if self.tls.is_enabled() && self.node_name.is_none() {
+            let reason = "not set; give the name in the certificate, or remove the `tls` keys, \
+                          since nodes on PostgreSQL use TLS without certificates";
+            return refuse("node.name", reason);
+        }
+
+        Ok(())
+    }
+
     /// Checks the number of shards, and their division among the databases.
     pub(crate) fn validate_shards(&self) -> Result<(), ClusterError> {
         let shard_count = self.sharding.values().shard_count;
@@ -189,6 +267,11 @@ impl Config {
 }
 
 impl TlsConfig {
+    /// Returns whether the node has a certificate.
+    pub(crate) const fn is_enabled(&self) -> bool {
+        self.identity.is_some() || self.certificate.is_some()
+    }
+
     /// Returns the identity, or `None` if TLS is not configured.
     pub(crate) fn load(&self) -> Result<Option<TlsIdentity>, ClusterError> {
         let refuse = |reason: String| ClusterError::config("tls.spiffe_id", reason);

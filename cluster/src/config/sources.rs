@@ -29,6 +29,11 @@ impl Origins {
         self.0.insert(key, origin);
     }
 
+    /// Returns whether a source has set `key` by itself, and not as part of its section.
+    pub(super) fn has(&self, key: &str) -> bool {
+        self.0.contains_key(key)
+    }
+
     /// Adds to an error about a key or a section the places that set it. Such an error can only be
     /// found once all sources have been applied.
     pub(crate) fn explain(&self, error: ClusterError) -> ClusterError {

@@ -46,6 +46,13 @@ impl LocalNode {
         }
     }
 
+    /// Returns the `HOST:PORT` at which the other nodes reach this one.
+    #[cfg(any(feature = "etcd", feature = "postgres"))]
+    pub(crate) fn advertised_address(&self) -> String {
+        let configured = self.topology.advertise.clone();
+        configured.unwrap_or_else(|| self.node.address().to_string())
+    }
+
     pub(crate) fn is_shutting_down(&self) -> bool {
         self.is_shutting_down.load(Ordering::Relaxed)
     }

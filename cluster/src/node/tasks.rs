@@ -71,7 +71,7 @@ impl Tasks {
 
     /// Runs a `task` that notices the shutdown by itself, and then has `timeout` to release what
     /// the node holds in an external system.
-    #[cfg(any(feature = "etcd", feature = "kubernetes"))]
+    #[cfg(any(feature = "etcd", feature = "kubernetes", feature = "postgres"))]
     pub(crate) fn spawn_with_cleanup(
         &self,
         name: &str,

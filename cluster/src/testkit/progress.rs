@@ -127,7 +127,7 @@ impl Nodes {
             }
         }
 
-        let store = first.services().await?.events;
+        let store = first.backend().embedded_store().await?;
         self.monitor.check_store(&store).await?;
         Ok(unfinished)
     }

@@ -43,7 +43,11 @@ async fn both_stores_are_restored_for_another_node_and_mistakes_are_refused() {
 
     let mut batch = WriteBatch::default();
     batch.put(0, 0, vec![7]);
-    node.journal("notes").write(batch).await.unwrap();
+    node.journal("notes")
+        .expect("the node has a name")
+        .write(batch)
+        .await
+        .unwrap();
 
     let logs = take(&node, Store::Replicated).await;
     let local = take(&node, Store::Local).await;
@@ -81,7 +85,11 @@ async fn both_stores_are_restored_for_another_node_and_mistakes_are_refused() {
     let node = start(builder().toml("cluster.id = 1")).await;
     assert_eq!(add(&counters(&node).await, "a", 1).await, 6);
     assert_eq!(
-        node.journal("notes").read_all(0).await.unwrap(),
+        node.journal("notes")
+            .expect("the node has a name")
+            .read_all(0)
+            .await
+            .unwrap(),
         [(0, vec![7])]
     );
 

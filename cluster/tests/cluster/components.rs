@@ -178,7 +178,9 @@ async fn transactions_span_nodes_and_lost_coordinators_are_replaced() {
     let keys = ["n1", "south"].map(ParticipantKey::<Deposit>::from_static);
     let mut tables = Vec::new();
     for (key, node) in keys.iter().zip([&nodes[0], &nodes[4]]) {
-        let table = Arc::new(TransactionalTable::new(node.journal("wallet")));
+        let table = Arc::new(TransactionalTable::new(
+            node.journal("wallet").expect("the node has a name"),
+        ));
         node.participant(key, Arc::clone(&table)).await.unwrap();
         tables.push(table);
     }

@@ -47,7 +47,11 @@ async fn default_node_keeps_its_data_and_refuses_other_owners() {
 
         let mut batch = WriteBatch::default();
         batch.put(0, run, Vec::new());
-        node.journal("runs").write(batch).await.unwrap();
+        node.journal("runs")
+            .expect("the node has a name")
+            .write(batch)
+            .await
+            .unwrap();
         stop(&node).await;
     }
 
@@ -72,7 +76,15 @@ async fn default_node_keeps_its_data_and_refuses_other_owners() {
     assert_contains(&refusal(builder().node_name("n2")).await, &[owner]);
 
     let node = start(builder()).await;
-    assert_eq!(node.journal("runs").read_all(0).await.unwrap().len(), 2);
+    assert_eq!(
+        node.journal("runs")
+            .expect("the node has a name")
+            .read_all(0)
+            .await
+            .unwrap()
+            .len(),
+        2
+    );
 
     stop(&node).await;
 

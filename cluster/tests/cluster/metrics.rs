@@ -38,7 +38,9 @@ async fn metrics_cover_components_that_start_later() {
     let orders = node.sagas("orders", order(true)).await.unwrap();
     orders.run("order-1", 7).await.unwrap().unwrap();
     let [north, missing] = ["north", "missing"].map(ParticipantKey::<Deposit>::from_static);
-    let table = Arc::new(TransactionalTable::new(node.journal("wallet")));
+    let table = Arc::new(TransactionalTable::new(
+        node.journal("wallet").expect("the node has a name"),
+    ));
     node.participant(&north, table).await.unwrap();
 
     let coordinator = node.coordinator().await.unwrap();

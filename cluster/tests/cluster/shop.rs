@@ -70,6 +70,13 @@ pub(crate) fn node_builder(name: &str, disks: &(MemoryDisk, MemoryDisk)) -> Clus
         )
 }
 
+/// Configures a node as the only voter, which keeps Raft even if there is a database.
+#[allow(dead_code, reason = "only the tests with servers use it")]
+pub(crate) fn sole_voter(builder: ClusterBuilder) -> ClusterBuilder {
+    let address = greenroom_support::ports::reserve().to_string();
+    builder.node_name("local").voters([("local", address)])
+}
+
 /// Returns a simulation in which `setup` cannot fail, and no seed is repeated. It does not suit
 /// random faults, because a full disk makes any setup fail.
 pub(crate) fn simulation<T: 'static>(

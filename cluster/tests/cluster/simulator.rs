@@ -40,7 +40,12 @@ fn report<T: 'static>(
 async fn write(cluster: &Cluster, index: u64) -> bool {
     let mut batch = WriteBatch::default();
     batch.put(0, index, vec![1]);
-    cluster.journal("test").write(batch).await.is_ok()
+    cluster
+        .journal("test")
+        .expect("the node has a name")
+        .write(batch)
+        .await
+        .is_ok()
 }
 
 #[test]
@@ -75,7 +80,14 @@ fn disk_faults_delay_lose_and_refuse_writes() {
 
         sleep(3 * SECOND).await;
         sim.settle().await;
-        let records = sim.node(0).await.journal("test").read_all(0).await.unwrap();
+        let records = sim
+            .node(0)
+            .await
+            .journal("test")
+            .expect("the node has a name")
+            .read_all(0)
+            .await
+            .unwrap();
         assert_eq!(records, [(0, vec![1]), (2, vec![1])]);
     });
 }

@@ -232,7 +232,7 @@ fn release_that_adds_components_of_each_kind_does_not_block_its_rollout() {
 
         let node = cluster.node().name();
         let table = Arc::new(TransactionalTable::<Deposit>::new(
-            cluster.journal("wallet"),
+            cluster.journal("wallet").expect("the node has a name"),
         ));
         let key = ParticipantKey::new(format!("wallet-{node}"));
         cluster.participant(&key, table).await.map(drop)

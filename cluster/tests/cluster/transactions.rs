@@ -37,7 +37,9 @@ struct Wallet {
 
 impl Wallet {
     async fn open(node: &Cluster, name: &'static str) -> Self {
-        let table = Arc::new(TransactionalTable::new(node.journal(name)));
+        let table = Arc::new(TransactionalTable::new(
+            node.journal(name).expect("the node has a name"),
+        ));
         let key = ParticipantKey::from_static(name);
         let participant = node.participant(&key, Arc::clone(&table)).await;
         let participant = participant.expect("start the participant");
@@ -143,7 +145,8 @@ async fn participant_on_a_journal_starts_only_on_the_node_that_has_its_data() {
     Wallet::open(&nodes[0], "north").await;
     stop(&nodes[0]).await;
 
-    let table = TransactionalTable::<Deposit>::new(nodes[1].journal("north"));
+    let table =
+        TransactionalTable::<Deposit>::new(nodes[1].journal("north").expect("the node has a name"));
     let key = ParticipantKey::from_static("north");
     let second = nodes[1].participant(&key, Arc::new(table)).await;
     let error = format!("{:#}", Failure::from(second.unwrap_err()));

@@ -65,7 +65,7 @@ impl Accounts {
         cluster: &Cluster,
         key: &ParticipantKey<AdjustBalance>,
     ) -> Result<Self, Box<dyn Error>> {
-        let table = Arc::new(TransactionalTable::new(cluster.journal(key.name())));
+        let table = Arc::new(TransactionalTable::new(cluster.journal(key.name())?));
         let participant = cluster.participant(key, Arc::clone(&table)).await?;
         Ok(Self::File { table, participant })
     }

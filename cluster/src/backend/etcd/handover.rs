@@ -9,8 +9,9 @@ use futures::future::try_join_all;
 use greenroom_protocols::Health;
 use greenroom_protocols::replicated_log::external::{Election, StoreError};
 
-use super::election::Candidate;
-use super::session::{MAX_CLAIMS, Session};
+use super::session::{EtcdSession, MAX_CLAIMS};
+use super::store::Etcd;
+use crate::backend::external::Candidate;
 
 /// The value of a candidate's key for each health. etcd sorts them in the same order.
 const VALUES: [(Health, &str); 4] = [
@@ -31,19 +32,19 @@ pub(super) struct ObservedKey {
 /// Candidates, each with the leader key of its election.
 pub(super) type LeaderKeys = Vec<(Candidate, ObservedKey)>;
 
-impl Candidate {
-    fn prefix(&self) -> String {
-        self.client.key(format_args!("candidates/{}:", self.log))
+impl Etcd {
+    fn candidates_prefix(&self, log: &str) -> String {
+        self.client.key(format_args!("candidates/{log}:"))
     }
 
-    /// Returns whether this node should leave the leadership to another one, if it has `health`.
-    pub(super) async fn yields(&self, health: Health) -> Result<bool, StoreError> {
+    /// Returns whether this node should leave `log` to another one, if it has `health`.
+    pub(super) async fn yields(&self, log: &str, health: Health) -> Result<bool, StoreError> {
         if !health.yields_to(Health::Healthy) {
             return Ok(false);
         }
 
         // The best two include the best of the others, even if this node is one of them.
-        let prefix = self.prefix();
+        let prefix = self.candidates_prefix(log);
         let options = GetOptions::new()
             .with_prefix()
             .with_limit(2)
@@ -72,10 +73,10 @@ pub(super) struct Split {
 }
 
 /// Splits `keys` into those whose candidates yield to another node, and the others.
-pub(super) async fn split_by_yielding(keys: LeaderKeys) -> Result<Split, StoreError> {
+pub(super) async fn split_by_yielding(etcd: &Etcd, keys: LeaderKeys) -> Result<Split, StoreError> {
     let queries: Vec<_> = keys
         .iter()
-        .map(|(candidate, _)| candidate.yields(candidate.lease().health()))
+        .map(|(candidate, _)| etcd.yields(&candidate.log, candidate.lease().health()))
         .collect();
     let answers = try_join_all(queries).await?;
 
@@ -91,14 +92,14 @@ pub(super) async fn split_by_yielding(keys: LeaderKeys) -> Result<Split, StoreEr
     Ok(split)
 }
 
-impl Session {
+impl EtcdSession {
     /// Stores the health of the candidates for which it has changed.
     pub(super) async fn advertise(&mut self, lease: i64) -> Result<(), StoreError> {
-        let candidates = self.shared.candidates.lock().clone();
+        let candidates = self.candidates.list();
         let changes: Vec<_> = candidates
             .iter()
             .map(|candidate| {
-                let key = candidate.prefix() + &candidate.node;
+                let key = self.etcd.candidates_prefix(&candidate.log) + &self.etcd.node;
                 (key, candidate.lease().health())
             })
             .filter(|(key, health)| self.advertised.get(key) != Some(&(lease, *health)))
@@ -120,8 +121,8 @@ impl Session {
             puts.push(TxnOp::put(&**key, value, Some(options)));
         }
 
-        let client = &self.shared.client;
-        let txn = Txn::new().when([self.shared.joined.is_current(client)]);
+        let client = &self.etcd.client;
+        let txn = Txn::new().when([self.etcd.joined.is_current(client)]);
         client.txn(self.ttl / 2, txn.and_then(puts)).await?;
 
         for (key, health) in changes {
@@ -133,12 +134,8 @@ impl Session {
 
     /// Gives up those of the `held` leaderships for which there is a better node.
     pub(super) async fn hand_over(&mut self, held: LeaderKeys) -> Result<(), StoreError> {
-        for (candidate, key) in split_by_yielding(held).await?.yielding {
-            tracing::info!(
-                log = &*candidate.log,
-                "leaving the leadership to a healthier node"
-            );
-            candidate.reset();
+        for (candidate, key) in split_by_yielding(&self.etcd, held).await?.yielding {
+            candidate.step_down();
             self.resigned.insert(key);
         }
 
@@ -146,7 +143,7 @@ impl Session {
             let txn = Txn::new()
                 .when([Compare::mod_revision(&**name, CompareOp::Equal, *revision)])
                 .and_then([TxnOp::delete(&**name, None)]);
-            self.shared.client.txn(self.ttl / 2, txn).await?;
+            self.etcd.client.txn(self.ttl / 2, txn).await?;
             self.resigned.pop_first();
         }
 

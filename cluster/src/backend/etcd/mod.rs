@@ -16,13 +16,10 @@
 //! Nothing reads an old revision or uses a watch, so compaction cannot make a node miss a change.
 
 mod client;
-mod election;
 mod handover;
 mod log_store;
-mod member;
-#[cfg(feature = "crdt")]
-mod replicator_voters;
 mod session;
 mod settings;
+mod store;
 
-pub(super) use member::Etcd;
+pub(super) use session::join;

@@ -1,4 +1,4 @@
-//! [`Session`]: the node's lease in etcd, which holds its name and its leaderships.
+//! [`EtcdSession`]: the node's lease in etcd, which holds its name and its leaderships.
 //!
 //! Five times per TTL, the node renews the lease, reads the keys, and takes those that are vacant.
 //! A leadership is extended only by a read that follows a renewal, and ends before the lease can:
@@ -11,70 +11,50 @@ use std::time::Duration;
 use etcd_client::{
     Compare, CompareOp, Error, GetOptions, KeyValue, PutOptions, SortOrder, SortTarget, Txn, TxnOp,
 };
-use greenroom_protocols::Health;
 use greenroom_protocols::replicated_log::LeaderInfo;
-use greenroom_protocols::replicated_log::external::{Election, StoreError};
-use parking_lot::Mutex;
-use tokio::sync::Notify;
+use greenroom_protocols::replicated_log::external::StoreError;
+use greenroom_protocols::{ConfigExt, Health};
 use tokio::time::Instant;
 
 use super::client::{Client, TIMEOUT};
-use super::election::Candidate;
 use super::handover::{LeaderKeys, ObservedKey, split_by_yielding};
-use super::settings::Joined;
+use super::settings::{Joined, Settings};
+use super::store::{Etcd, NAME};
+use crate::backend::external::{
+    Candidates, Exit, LEASE_SAFETY_FACTOR, Member, Round, Session, delay_start,
+};
 use crate::backend::shared_settings;
+use crate::config::Config;
 use crate::error::ClusterError;
+use crate::node::LocalNode;
 
-/// The number of members that serve as gossip seeds. Gossip finds the others.
-const MAX_SEEDS: i64 = 16;
+/// The number of members that a round reads. Gossip finds the others.
+const MAX_PEERS: i64 = 16;
 
-/// The part of the TTL for which a leader relies on its lease. The rest allows for clock drift.
-const LEASE_SAFETY_FACTOR: f64 = 0.9;
+/// Substrings of etcd's authentication and authorization errors, which are not retried.
+const ACCESS_ERRORS: [&str; 4] = [
+    "authentication failed",
+    "authentication is not enabled",
+    "permission denied",
+    "user name is empty",
+];
 
 /// The most keys that one transaction takes. etcd allows 128 operations.
 pub(super) const MAX_CLAIMS: usize = 64;
 
-/// The state that a session shares with the rest of the node.
-#[derive(Debug)]
-pub(super) struct Shared {
-    pub(super) client: Arc<Client>,
-    pub(super) joined: Joined,
-    pub(super) candidates: Mutex<Vec<Candidate>>,
-    /// Starts the next round early.
-    pub(super) wake: Arc<Notify>,
-    /// Some of the other members, each with the time since which it has been registered.
-    pub(super) peers: Mutex<BTreeMap<String, Instant>>,
-    /// Why the last round failed.
-    pub(super) problem: Mutex<Option<String>>,
-}
-
-pub(super) struct Session {
-    pub(super) shared: Arc<Shared>,
-    pub(super) node: String,
-    pub(super) address: String,
+pub(super) struct EtcdSession {
+    pub(super) etcd: Arc<Etcd>,
+    pub(super) candidates: Candidates,
+    address: String,
     /// The [`shared_settings`] of this node.
-    pub(super) settings: String,
+    settings: String,
     pub(super) ttl: Duration,
-    pub(super) lease: Option<i64>,
-    /// Since when every round has found this node's name under another lease.
-    pub(super) name_taken_since: Option<Instant>,
+    lease: Option<i64>,
     /// The lease and the health in the key of each candidate.
     pub(super) advertised: BTreeMap<String, (i64, Health)>,
     /// The leader keys that this node is deleting. It must not lead under one of them again,
     /// because a deletion that has timed out can take effect at any time.
     pub(super) resigned: BTreeSet<ObservedKey>,
-}
-
-/// The result of a round.
-pub(super) enum Round {
-    /// The node is registered. Contains the addresses of some other members.
-    Member(Vec<String>),
-    /// The node has tried to take its name. The next round shows the result.
-    Registering,
-    /// The name is under another lease, which may still expire. Contains the message to report.
-    NameTaken(String),
-    /// Another running node has this node's name, or settings that exclude it.
-    Refused(ClusterError),
 }
 
 /// The leader keys that are not held by another node.
@@ -83,24 +63,86 @@ struct Leaderships {
     vacant: LeaderKeys,
 }
 
-impl Session {
-    pub(super) async fn round(&mut self) -> Result<Round, StoreError> {
-        let name_taken_since = self.name_taken_since.take();
+/// Registers the node in etcd. It stays registered until its system stops.
+pub(in crate::backend) async fn join(
+    local: &LocalNode,
+    config: &Config,
+) -> Result<Arc<Member>, ClusterError> {
+    let client = Arc::new(Client::new(&config.etcd, &config.cluster_name)?);
+    let settings = Settings {
+        shard_count: config.sharding.values().shard_count,
+        cluster_id: config.cluster_id,
+        has_lost_data: false,
+    };
+
+    let mut outage = None;
+    let joined = loop {
+        match settings.join(&client).await {
+            Ok(joined) => break joined?,
+            Err(error) => delay_start::<EtcdSession>(local, &error, &mut outage).await?,
+        }
+    };
+
+    let etcd = Arc::new(Etcd {
+        system: local.system.clone(),
+        client,
+        joined,
+        node: local.node.name().to_owned(),
+    });
+    let candidates = Candidates::default();
+    let session = EtcdSession {
+        etcd: Arc::clone(&etcd),
+        candidates: candidates.clone(),
+        address: local.advertised_address(),
+        settings: shared_settings::describe(config),
+        ttl: config.etcd.lease_ttl,
+        lease: None,
+        advertised: BTreeMap::new(),
+        resigned: BTreeSet::new(),
+    };
+
+    Member::join(local, etcd, candidates, session).await
+}
+
+impl Session for EtcdSession {
+    const STORE: &'static str = NAME;
+    const ROUNDS_PER_TTL: u32 = 5;
+
+    fn refusal(error: &StoreError) -> Option<ClusterError> {
+        let text = error.to_string();
+        let remedy = "if etcd has authentication enabled, give the name and the password of a user \
+                      that may read and write the keys under `etcd.prefix`";
+
+        let is_denied = ACCESS_ERRORS.iter().any(|part| text.contains(part));
+        is_denied.then(|| ClusterError::config("etcd.user", format!("{text}; {remedy}")))
+    }
+
+    fn explain_outage(error: &StoreError) -> ClusterError {
+        let text = error.to_string();
+        let remedy = if text.contains("database space exceeded") {
+            "free space or raise etcd's quota, and run `etcdctl alarm disarm`"
+        } else {
+            "check that etcd runs and has a quorum, and the URL and the TLS files"
+        };
+        ClusterError::config("etcd.endpoints", format!("{text}; {remedy}"))
+    }
+
+    async fn round(&mut self) -> Result<Round, StoreError> {
         let (lease, valid_until) = self.renew().await?;
 
-        let shared = Arc::clone(&self.shared);
-        let client = &shared.client;
-        let own_key = client.key(format_args!("members/{}", self.node));
+        let etcd = Arc::clone(&self.etcd);
+        let client = &etcd.client;
+        let own_key = client.key(format_args!("members/{}", self.etcd.node));
         let prefix = || GetOptions::new().with_prefix();
         let txn = Txn::new().and_then([
             Joined::get(client),
             TxnOp::get(&*own_key, None),
-            TxnOp::get(client.key("members/"), Some(prefix().with_limit(MAX_SEEDS))),
+            TxnOp::get(client.key("members/"), Some(prefix().with_limit(MAX_PEERS))),
             TxnOp::get(client.key("leaders/"), Some(prefix())),
         ]);
 
         let mut response = client.txn(self.ttl / 2, txn).await?;
-        shared.joined.check(client, response.next_key())?;
+        etcd.joined.check(client, response.next_key())?;
 
         let own = response.next_key();
         let members = response.next_range();
@@ -110,15 +152,15 @@ impl Session {
         match own {
             // This session has registered the name.
             Some(own) if own.lease() == lease => {
-                let wanted = split_by_yielding(vacant).await?.wanted;
+                let wanted = split_by_yielding(&etcd, vacant).await?.wanted;
                 let keys = wanted.into_iter().map(|(_, key)| key).collect();
-                self.claim(keys, &self.node, lease).await?;
+                self.claim(keys, &self.etcd.node, lease).await?;
                 self.advertise(lease).await?;
                 self.hand_over(held).await?;
             }
             // Another session, perhaps of an earlier process, still has the name.
             Some(other) if other.lease() != 0 => {
-                return Ok(self.name_is_taken(name_taken_since, &text(&other)));
+                return Ok(Round::name_taken(&etcd.node, &text(&other), NAME));
             }
             // The name is free.
             stored => {
@@ -137,22 +179,39 @@ impl Session {
 
         let others = members.iter().filter(|member| member.lease() != lease);
         let prefix_len = client.key("members/").len();
-        let names = others
-            .clone()
-            .map(|member| String::from_utf8_lossy(&member.key()[prefix_len..]));
-
-        let mut peers = shared.peers.lock();
-        let since = |name: &str| peers.get(name).copied().unwrap_or_else(Instant::now);
-        *peers = names.map(|name| (name.to_string(), since(&name))).collect();
-
-        Ok(Round::Member(others.map(text).collect()))
+        let peer = |member: &KeyValue| {
+            let name = String::from_utf8_lossy(&member.key()[prefix_len..]);
+            (name.into_owned(), text(member))
+        };
+        Ok(Round::Member(others.map(peer).collect()))
     }
 
+    async fn leave(&mut self, exit: Exit) {
+        let Etcd { client, joined, .. } = &*self.etcd;
+        if exit == Exit::DataLost
+            && let Err(error) = joined.record_data_loss(client).await
+        {
+            tracing::error!(%error, "failed to record the data loss in etcd");
+        }
+
+        let Some(lease) = self.lease.take() else {
+            return;
+        };
+
+        let revoke =
+            |mut client: etcd_client::Client| async move { client.lease_revoke(lease).await };
+        if let Err(error) = client.call(self.ttl.min(TIMEOUT), revoke).await {
+            tracing::warn!(%error, "failed to revoke the node's lease in etcd; it will expire");
+        }
+    }
+}
+
+impl EtcdSession {
     /// Stores the shared settings under `lease`, and compares them with those that have been there
     /// for longest.
     async fn share_settings(&self, lease: i64) -> Result<Result<(), ClusterError>, StoreError> {
-        let client = &self.shared.client;
-        let key = client.key(format_args!("shared-settings/{}", self.node));
+        let client = &self.etcd.client;
+        let key = client.key(format_args!("shared-settings/{}", self.etcd.node));
         let leased = PutOptions::new().with_lease(lease);
         let oldest = GetOptions::new()
             .with_prefix()
@@ -183,11 +242,11 @@ impl Session {
         lease: i64,
         valid_until: Instant,
     ) -> Leaderships {
-        let shared = &self.shared;
+        let etcd = &self.etcd;
         let mut held = Vec::new();
         let mut vacant = Vec::new();
-        for candidate in shared.candidates.lock().iter() {
-            let name = shared.client.key(format_args!("leaders/{}", candidate.log));
+        for candidate in self.candidates.list() {
+            let name = etcd.client.key(format_args!("leaders/{}", candidate.log));
             let stored = leaders
                 .iter()
                 .find(|leader| leader.key() == name.as_bytes());
@@ -197,18 +256,18 @@ impl Session {
             match stored {
                 _ if self.resigned.contains(&key) => {}
                 Some(leader) if leader.lease() != 0 => {
-                    let term = shared.joined.token_floor() + leader.mod_revision().cast_unsigned();
+                    let term = etcd.joined.token_floor() + leader.mod_revision().cast_unsigned();
                     let node = text(leader);
                     let is_own = leader.lease() == lease;
                     candidate.observe(LeaderInfo::new(node, term), is_own, valid_until);
                     if is_own {
-                        held.push((candidate.clone(), key));
+                        held.push((candidate, key));
                     }
                 }
                 // A key that was overwritten without a lease would never expire.
                 _ => {
                     candidate.reset();
-                    vacant.push((candidate.clone(), key));
+                    vacant.push((candidate, key));
                 }
             }
         }
@@ -216,23 +275,9 @@ impl Session {
         Leaderships { held, vacant }
     }
 
-    fn name_is_taken(&mut self, since: Option<Instant>, address: &str) -> Round {
-        let since = since.unwrap_or_else(Instant::now);
-        self.name_taken_since = Some(since);
-        let taken = format!("the node at {address} has the name {} in etcd", self.node);
-
-        // The lease of a crashed predecessor expires sooner, even if an election in etcd resets it.
-        if since.elapsed() < self.ttl * 3 {
-            return Round::NameTaken(format!("{taken}; waiting for its lease to expire"));
-        }
-
-        let reason = format!("{taken} and is still running; give each node its own name");
-        Round::Refused(ClusterError::config("node.name", reason))
-    }
-
     /// Renews the lease, or replaces it if it is gone. Returns it and until when it is valid.
     async fn renew(&mut self) -> Result<(i64, Instant), StoreError> {
-        let client = &self.shared.client;
+        let client = &self.etcd.client;
         let ttl = self.ttl;
         let valid_until = Instant::now() + ttl.mul_f64(LEASE_SAFETY_FACTOR);
 
@@ -252,13 +297,11 @@ impl Session {
             }
 
             tracing::warn!(
-                node = self.node,
+                node = self.etcd.node,
                 "the node's lease in etcd has expired or was revoked"
             );
             self.lease = None;
-            for candidate in self.shared.candidates.lock().iter() {
-                candidate.reset();
-            }
+            self.candidates.reset();
         }
 
         let grant = |mut client: etcd_client::Client| async move {
@@ -281,8 +324,8 @@ impl Session {
             return Ok(());
         }
 
-        let client = &self.shared.client;
-        let mut conditions = vec![self.shared.joined.is_current(client)];
+        let client = &self.etcd.client;
+        let mut conditions = vec![self.etcd.joined.is_current(client)];
         let mut puts = Vec::new();
         for ObservedKey { name, revision } in keys.into_iter().take(MAX_CLAIMS) {
             conditions.push(Compare::mod_revision(&*name, CompareOp::Equal, revision));
@@ -292,29 +335,8 @@ impl Session {
 
         let txn = Txn::new().when(conditions).and_then(puts);
         client.txn(self.ttl / 2, txn).await?;
-        self.shared.wake.notify_one();
+        self.candidates.request_round();
         Ok(())
-    }
-
-    /// Permanently ends all leaderships on this node.
-    pub(super) fn resign(&self) {
-        for candidate in self.shared.candidates.lock().iter() {
-            candidate.reset();
-            candidate.lease().close();
-        }
-    }
-
-    /// Lets other nodes take the leaderships and the name at once. Call it after `resign`.
-    pub(super) async fn revoke(&mut self) {
-        let Some(lease) = self.lease.take() else {
-            return;
-        };
-
-        let revoke =
-            |mut client: etcd_client::Client| async move { client.lease_revoke(lease).await };
-        if let Err(error) = self.shared.client.call(self.ttl.min(TIMEOUT), revoke).await {
-            tracing::warn!(%error, "failed to revoke the node's lease in etcd; it will expire");
-        }
     }
 }
 

@@ -11,10 +11,11 @@ use greenroom_protocols::ConfigExt;
 use greenroom_protocols::inspect::{Sample, Statistics};
 use greenroom_protocols::journal::{JournalStore, PostgresStorage};
 use greenroom_protocols::postgres::{Databases, Postgres, PostgresError, ShardRange};
+use greenroom_protocols::replicated_log::external::ClusterTables;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
-use crate::config::Config;
+use crate::config::{BackendKind, Config};
 use crate::error::ClusterError;
 use crate::node::{EntityWrites, Registry};
 
@@ -34,6 +35,8 @@ pub(crate) struct Database {
     pub(crate) schema: String,
     /// The configuration key that names the databases.
     pub(crate) key: &'static str,
+    /// When the session of a node on PostgreSQL alone sent its latest round that has committed.
+    last_commit: Arc<Mutex<Option<Instant>>>,
 }
 
 fn schema(config: &Config) -> String {
@@ -41,7 +44,9 @@ fn schema(config: &Config) -> String {
 }
 
 /// Returns each configured database with the cluster's schema, and its shards.
-pub(super) fn list(config: &Config) -> Result<Vec<(Postgres, ShardRange)>, ClusterError> {
+pub(in crate::backend) fn list(
+    config: &Config,
+) -> Result<Vec<(Postgres, ShardRange)>, ClusterError> {
     if config.uses_postgres() && config.cluster_name.len() > MAX_CLUSTER_NAME_LEN {
         let key = config.postgres.key();
         let reason = format!("with `{key}`, use at most {MAX_CLUSTER_NAME_LEN} bytes");
@@ -50,18 +55,43 @@ pub(super) fn list(config: &Config) -> Result<Vec<(Postgres, ShardRange)>, Clust
 
     let shard_count = config.sharding.values().shard_count;
     let schema = schema(config);
-    let select = |(database, shards): (Postgres, _)| {
-        (
-            database.schema(&schema).cluster_id(config.cluster_id),
-            shards,
-        )
+    let is_alone = config.backend() == BackendKind::Postgres;
+    let select = |(database, shards): (Postgres, ShardRange)| {
+        let database = database.schema(&schema).cluster_id(config.cluster_id);
+        if is_alone && shards.first() == 0 {
+            return (ClusterTables::host(database), shards);
+        }
+        (database, shards)
     };
+
     Ok(config
         .postgres
         .list(shard_count)
         .into_iter()
         .map(select)
         .collect())
+}
+
+/// Adds the key and a remedy to an `error` with which a database could not be opened.
+pub(super) fn explain(config: &Config, error: &PostgresError) -> ClusterError {
+    let key = config.postgres.key();
+    let cause = match error {
+        PostgresError::Database { source, .. } => source,
+        error => error,
+    };
+    if matches!(
+        cause,
+        PostgresError::Mismatch(_) | PostgresError::Config { .. }
+    ) {
+        return ClusterError::config(key, error.to_string());
+    }
+
+    let remedy = format!(
+        "check that the server runs, and that the role may log in and may create or use the schema \
+         {:?}",
+        schema(config)
+    );
+    ClusterError::config(key, format!("{error}; {remedy}"))
 }
 
 impl Database {
@@ -76,10 +106,8 @@ impl Database {
             return Ok(None);
         }
 
-        let key = config.postgres.key();
         let shard_count = config.sharding.values().shard_count;
         let list = list(config)?;
-        let schema = schema(config);
 
         let open = async {
             let databases = Databases::open(&list, shard_count, expected_id).await?;
@@ -87,22 +115,7 @@ impl Database {
             Ok((databases, storage))
         };
 
-        let (databases, storage) = open.await.map_err(|error: PostgresError| {
-            if let PostgresError::Database { source, .. } = &error
-                && matches!(
-                    **source,
-                    PostgresError::Mismatch(_) | PostgresError::Config { .. }
-                )
-            {
-                return ClusterError::config(key, error.to_string());
-            }
-
-            let remedy = format!(
-                "check that the server runs, and that the role may log in and may create or use \
-                 the schema {schema:?}"
-            );
-            ClusterError::config(key, format!("{error}; {remedy}"))
-        })?;
+        let (databases, storage) = open.await.map_err(|error| explain(config, &error))?;
 
         let journals = JournalStore::open(system, "postgres-journals", storage)
             .await
@@ -111,9 +124,15 @@ impl Database {
         Ok(Some(Arc::new(Self {
             journals,
             databases,
-            schema,
-            key,
+            schema: schema(config),
+            key: config.postgres.key(),
+            last_commit: Arc::default(),
         })))
+    }
+
+    /// Records that a write to the first database, which was sent at `sent_at`, has committed.
+    pub(super) fn record_commit(&self, sent_at: Instant) {
+        *self.last_commit.lock() = Some(sent_at);
     }
 
     /// Adds a metric and a health check for each database, and a readiness check that fails if all
@@ -125,6 +144,7 @@ impl Database {
                 databases: self.databases.clone(),
                 position,
                 journals: (position == 0).then(|| self.journals.clone()),
+                last_commit: (position == 0).then(|| Arc::clone(&self.last_commit)),
                 writes: registry.health.writes.clone(),
                 timeout: registry.health.config.timeout,
                 unavailable_since: Arc::default(),
@@ -157,6 +177,8 @@ struct Probe {
     position: usize,
     /// Set if they are in this database.
     journals: Option<JournalStore>,
+    /// Set if the session writes to this database.
+    last_commit: Option<Arc<Mutex<Option<Instant>>>>,
     writes: EntityWrites,
     timeout: Duration,
     /// The time of the first failed check since the last successful one.
@@ -196,7 +218,9 @@ impl Probe {
 
     async fn find_problem(&self) -> Option<String> {
         let database = &self.databases.list()[self.position];
-        if let Err(error) = database.check().await {
+        if !self.has_just_committed()
+            && let Err(error) = database.check().await
+        {
             return Some(error.to_string());
         }
 
@@ -208,6 +232,12 @@ impl Probe {
             Ok(true) => format!("{overdue}; commits wait for a synchronous standby"),
             _ => overdue,
         })
+    }
+
+    /// A round of the session proves all that a check would.
+    fn has_just_committed(&self) -> bool {
+        let sent_at = self.last_commit.as_ref().and_then(|time| *time.lock());
+        sent_at.is_some_and(|sent_at| sent_at.elapsed() < self.timeout)
     }
 
     fn overdue_journal_write(&self) -> Option<String> {

@@ -1,10 +1,10 @@
-//! [`ReplicatorVoters`]: the voters of one CRDT replicator, in etcd.
+//! [`ReplicatorVoters`]: the voters of one CRDT replicator, in an external store.
 //!
 //! # Design
 //!
-//! The keys under `members/` cannot serve as voters, because they expire: nodes that are cut off
-//! would stop counting. The voters are therefore in a key without a lease, which each quorum
-//! request reads.
+//! The registered members cannot serve as voters, because they expire: nodes that are cut off would
+//! stop counting. The voters are therefore in a record without a lease, which each quorum request
+//! reads.
 //!
 //! Voters are added one at a time, each by itself after a majority read with the current ones. It
 //! then has all acknowledged writes, and nodes that start on the minority side of a partition
@@ -14,7 +14,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_client::{Compare, CompareOp, Txn, TxnOp};
 use futures::future::BoxFuture;
 use greenroom::{Failure, ShutdownPhase};
 use greenroom_protocols::crdt::{Crdt, CrdtConsistency, Data, Replicator, VoterSource};
@@ -24,19 +23,20 @@ use greenroom_protocols::replicated_log::external::StoreError;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 
-use super::client::{Client, TIMEOUT};
-use super::settings::Joined;
+use super::store::ExternalStore;
 use crate::node::LocalNode;
 
 /// The delay after a failed attempt to become a voter.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
+/// How long a node that stops tries to leave the voters.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+
 type Voters = BTreeSet<NodeName>;
 
 pub(crate) struct ReplicatorVoters {
-    client: Arc<Client>,
-    joined: Joined,
-    key: String,
+    store: Arc<dyn ExternalStore>,
+    replicator: String,
     node: NodeName,
     /// Wakes the task that adds this node.
     is_missing: Notify,
@@ -45,11 +45,10 @@ pub(crate) struct ReplicatorVoters {
 }
 
 impl ReplicatorVoters {
-    pub(super) fn new(client: &Arc<Client>, joined: Joined, name: &str, node: &NodeName) -> Self {
+    pub(super) fn new(store: &Arc<dyn ExternalStore>, name: &str, node: &NodeName) -> Self {
         Self {
-            client: Arc::clone(client),
-            joined,
-            key: client.key(format_args!("replicators/{name}")),
+            store: Arc::clone(store),
+            replicator: name.to_owned(),
             node: node.clone(),
             is_missing: Notify::new(),
             has_joined: Notify::new(),
@@ -74,18 +73,18 @@ impl ReplicatorVoters {
             // Until the task has ended, it could add this node again.
             let _ = ended.await;
 
-            let left = timeout(TIMEOUT, self.delete(&self.node)).await;
+            let left = timeout(LEAVE_TIMEOUT, self.delete(&self.node)).await;
             if !matches!(left, Ok(Ok(()))) {
                 tracing::warn!(
-                    key = self.key, node = %self.node,
-                    "failed to leave the voters of a replicator in etcd; unless this node \
-                     returns, call `Replicator::remove_node` on another one"
+                    replicator = self.replicator, node = %self.node,
+                    "failed to leave the voters of a replicator; unless this node returns, call \
+                     `Replicator::remove_node` on another one"
                 );
             }
         };
 
         let system = &local.system;
-        system.on_shutdown(ShutdownPhase::Close, "replicator", TIMEOUT * 2, leave);
+        system.on_shutdown(ShutdownPhase::Close, "replicator", LEAVE_TIMEOUT * 2, leave);
     }
 
     async fn stay_voter<K: Data + Ord, T: Crdt>(
@@ -105,8 +104,9 @@ impl ReplicatorVoters {
                 Err(error) => {
                     if warnings.admit().is_some() {
                         tracing::warn!(
-                            key = self.key, %error,
-                            "waiting for etcd and a majority to become a voter of a replicator"
+                            replicator = self.replicator, %error,
+                            "waiting for {} and a majority to become a voter of a replicator",
+                            self.store.name()
                         );
                     }
 
@@ -121,7 +121,7 @@ impl ReplicatorVoters {
         &self,
         replicator: &Replicator<K, T>,
     ) -> Result<bool, Failure> {
-        let (mut voters, revision) = self.read().await?;
+        let (mut voters, version) = self.read().await?;
         if voters.contains(&self.node) {
             return Ok(true);
         }
@@ -132,52 +132,42 @@ impl ReplicatorVoters {
         }
 
         voters.insert(self.node.clone());
-        Ok(self.replace(&voters, revision).await?)
+        Ok(self.replace(&voters, version).await?)
     }
 
     async fn delete(&self, node: &NodeName) -> Result<(), StoreError> {
         loop {
-            let (mut voters, revision) = self.read().await?;
+            let (mut voters, version) = self.read().await?;
             voters.remove(node);
             // Written even if unchanged, so that an addition that is still in flight fails.
-            if self.replace(&voters, revision).await? {
+            if self.replace(&voters, version).await? {
                 return Ok(());
             }
         }
     }
 
-    /// Returns the voters, and the revision of their key or 0.
+    /// Returns the voters and their version.
     async fn read(&self) -> Result<(Voters, i64), StoreError> {
-        let txn = Txn::new().and_then([Joined::get(&self.client), TxnOp::get(&*self.key, None)]);
-        let mut response = self.client.txn(TIMEOUT, txn).await?;
-        self.joined.check(&self.client, response.next_key())?;
-
-        let Some(stored) = response.next_key() else {
-            return Ok((Voters::new(), 0));
-        };
-
-        let text = String::from_utf8_lossy(stored.value());
+        let name = &self.replicator;
+        let (text, version) = self.store.read_voters(name).await?;
         let voters = text
             .split_whitespace()
             .map(str::parse::<NodeName>)
             .collect::<Result<_, _>>()
             .map_err(|error| {
-                StoreError::DataLost(format!("the etcd key {} is damaged: {error}", self.key))
+                StoreError::DataLost(format!("the voters of {name:?} are damaged: {error}"))
             })?;
 
-        Ok((voters, stored.mod_revision()))
+        Ok((voters, version))
     }
 
-    /// Stores `voters` if their key is still at `revision`, and returns whether it was.
-    async fn replace(&self, voters: &Voters, revision: i64) -> Result<bool, StoreError> {
+    /// Stores `voters` if the stored ones still have `version`, and returns whether they had.
+    async fn replace(&self, voters: &Voters, version: i64) -> Result<bool, StoreError> {
         let names: Vec<_> = voters.iter().map(NodeName::as_str).collect();
-        let txn = Txn::new()
-            .when([
-                self.joined.is_current(&self.client),
-                Compare::mod_revision(&*self.key, CompareOp::Equal, revision),
-            ])
-            .and_then([TxnOp::put(&*self.key, names.join(" "), None)]);
-        Ok(self.client.txn(TIMEOUT, txn).await?.succeeded)
+        let text = names.join(" ");
+        self.store
+            .replace_voters(&self.replicator, &text, version)
+            .await
     }
 }
 

@@ -1,0 +1,195 @@
+//! [`Prepared`]: what a node on PostgreSQL alone works out before it opens its port.
+
+use std::hash::{BuildHasher, RandomState};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::sync::Arc;
+use std::time::Duration;
+
+use greenroom::remote::{NodeBuilder, NodeBuilderExt, NodeKey};
+use greenroom_protocols::postgres::{Postgres, PostgresError};
+use greenroom_protocols::replicated_log::external::{ClusterState, ClusterTables};
+use tokio::net::lookup_host;
+use tokio::time::timeout;
+
+use super::database::{explain, list};
+use super::directory::Directory;
+use crate::backend::shared_settings;
+use crate::config::{BackendKind, Config};
+use crate::error::ClusterError;
+
+/// How long a start waits for a database that does not respond.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Addresses that are reserved for documentation, so that only a default route leads to them.
+const ELSEWHERE: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::new(198, 51, 100, 1)),
+    IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
+];
+
+/// The identity of this process in a cluster on PostgreSQL alone.
+pub(crate) struct Prepared {
+    /// `None` if the node has a certificate.
+    pub(super) key: Option<NodeKey>,
+    pub(super) directory: Arc<Directory>,
+}
+
+impl Prepared {
+    /// Completes `config` with the cluster's ID, a name and an address. It writes nothing.
+    pub(crate) async fn new(config: &mut Config) -> Result<Self, ClusterError> {
+        shared_settings::check_no_replicas(config)?;
+
+        let postgres = first_database(config)?;
+        let state = within(ClusterTables::inspect(&postgres)).await;
+        let state = state.map_err(|error| explain(config, &error))?;
+        config.cluster_id = cluster_id(config, state)?;
+
+        #[allow(
+            clippy::disallowed_methods,
+            reason = "two processes with the same seed must not share a name"
+        )]
+        let process = RandomState::new().hash_one(());
+        if config.node_name.is_none() {
+            config.node_name = Some(format!("node-{process:016x}"));
+            config.has_generated_name = true;
+        }
+
+        choose_address(config, &postgres).await;
+
+        let key = if config.tls.is_enabled() {
+            None
+        } else {
+            warn_unless_authenticated(&postgres);
+            let key = NodeKey::generate();
+            Some(key.map_err(|error| ClusterError::start("the node", error))?)
+        };
+
+        let directory = Directory::new(process.cast_signed(), config.postgres.lease_ttl);
+        Ok(Self {
+            key,
+            directory: Arc::new(directory),
+        })
+    }
+
+    /// Makes `node` authenticate itself and its peers with the keys in the database.
+    pub(crate) fn secure(&self, node: NodeBuilder) -> NodeBuilder {
+        match &self.key {
+            Some(key) => node.published_key(key.clone(), self.directory.clone()),
+            None => node,
+        }
+    }
+}
+
+/// Raises the ID of the cluster that `config` names.
+pub(crate) async fn raise_cluster_id(config: &Config, id: u8) -> Result<(), ClusterError> {
+    config.validate_shards()?;
+    if config.backend() != BackendKind::Postgres {
+        let reason = "only a cluster on PostgreSQL alone has its ID in the database; give the \
+                      settings of its nodes, or for another cluster, raise this key on all nodes";
+        return Err(ClusterError::config("cluster.id", reason));
+    }
+
+    let postgres = first_database(config)?;
+    let raised = within(ClusterTables::raise_id(&postgres, id)).await;
+    raised.map_err(|error| explain(config, &error))
+}
+
+fn first_database(config: &Config) -> Result<Postgres, ClusterError> {
+    let (postgres, _) = list(config)?.swap_remove(0);
+    Ok(postgres)
+}
+
+async fn within<T>(
+    call: impl Future<Output = Result<T, PostgresError>>,
+) -> Result<T, PostgresError> {
+    let late = |_| PostgresError::Unavailable(format!("no response within {START_TIMEOUT:?}"));
+    timeout(START_TIMEOUT, call).await.map_err(late)?
+}
+
+/// Returns the ID with which the node joins or creates the cluster.
+fn cluster_id(config: &Config, state: Option<ClusterState>) -> Result<u8, ClusterError> {
+    let Some(state) = state else {
+        if config.must_exist {
+            let reason = "is set, but the database has no such cluster; correct `postgres.url` and \
+                          `cluster.name`, or remove this key to create one";
+            return Err(ClusterError::config("cluster.must_exist", reason));
+        }
+        return Ok(config.cluster_id);
+    };
+
+    let stored = state.cluster_id;
+    let problem = if state.is_restored {
+        "the database was restored from a dump"
+    } else if state.has_lost_data {
+        "a node has found that the database has lost commits"
+    } else if stored < config.cluster_id {
+        "the database has a lower ID than this key, so it may have been restored"
+    } else {
+        return Ok(stored);
+    };
+
+    Err(ClusterError::config(
+        "cluster.id",
+        format!(
+            "{problem}, and fencing tokens could be issued twice; run `greenroom raise-cluster-id \
+             N`, where N is above {stored} and above the ID of every earlier recovery"
+        ),
+    ))
+}
+
+fn warn_unless_authenticated(postgres: &Postgres) {
+    if !ClusterTables::is_server_authenticated(postgres) {
+        tracing::warn!(
+            "the connection to PostgreSQL does not authenticate the server, so whoever can \
+             intercept it can join the cluster; add `sslmode=verify-full` and `sslrootcert`, or \
+             `channel_binding=require`, to the URL"
+        );
+    }
+}
+
+/// Fills in the address of this host, unless the configuration has a specific one.
+async fn choose_address(config: &mut Config, postgres: &Postgres) {
+    if config.advertise.is_some() {
+        return;
+    }
+
+    match config.listen.as_deref().map(str::parse::<SocketAddr>) {
+        None => {
+            let any_port = SocketAddr::new(own_ip(postgres).await, 0);
+            config.listen = Some(any_port.to_string());
+        }
+        Some(Ok(listen)) if listen.ip().is_unspecified() && listen.port() != 0 => {
+            let address = SocketAddr::new(own_ip(postgres).await, listen.port());
+            config.advertise = Some(address.to_string());
+        }
+        Some(_) => {}
+    }
+}
+
+/// Returns the address from which this host reaches the database. Each node reaches that too, so
+/// they most likely share this network. If the database or a proxy for it is on this host, the
+/// default route decides.
+async fn own_ip(postgres: &Postgres) -> IpAddr {
+    let mut destinations = Vec::new();
+    for server in ClusterTables::remote_servers(postgres) {
+        let resolved = lookup_host(server).await.into_iter().flatten();
+        destinations.extend(resolved.map(|address| address.ip()));
+    }
+    destinations.extend(ELSEWHERE);
+
+    let mut sources = destinations.into_iter().filter_map(source_ip);
+    let external = sources.find(|source| !source.is_loopback());
+    external.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST))
+}
+
+/// Asks the routing table for the source address of packets to `destination`. It sends none.
+fn source_ip(destination: IpAddr) -> Option<IpAddr> {
+    let unspecified: IpAddr = match destination {
+        IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    };
+
+    let socket = UdpSocket::bind((unspecified, 0)).ok()?;
+    // Any port has the same route.
+    socket.connect((destination, 1)).ok()?;
+    Some(socket.local_addr().ok()?.ip())
+}
