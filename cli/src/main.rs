@@ -91,10 +91,12 @@ enum Command {
     Backup(backup::Backup),
     /// Write the data of a stopped service to a file, to change its store or its shard count
     Export(transfer::Export),
-    /// Import such a file for ONE stopped voter, which the other nodes then join
+    /// Import such a file into PostgreSQL, or for ONE stopped voter, which the others then join
     Import(transfer::Import),
     /// Make one stopped node the only voter, after permanent loss of a majority; can lose writes
     ForceNewCluster(backup::Target),
+    /// Accept the database of a cluster on PostgreSQL alone after a restore, and pause its work
+    RaiseClusterId(transfer::RaiseClusterId),
     /// Read the journals of a stopped node
     #[command(subcommand)]
     Journal(journal::Journal),
@@ -131,6 +133,7 @@ async fn main() -> ExitCode {
         Command::ForceNewCluster(target) => target.force_new_cluster(&output).await,
         Command::Export(command) => command.run(&output).await,
         Command::Import(command) => command.run(&output).await,
+        Command::RaiseClusterId(command) => command.run(&output).await,
         Command::Journal(command) => command.run(&output),
         Command::Certs(command) => command.run(&output),
         // It has a runtime of its own, with the chosen number of threads.

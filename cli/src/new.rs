@@ -11,10 +11,17 @@ use serde_json::json;
 use crate::output::Output;
 
 /// The manifest has another name in the template, or Cargo would not package that directory.
-const FILES: [(&str, &str); 16] = [
+const FILES: [(&str, &str); 20] = [
     ("Cargo.toml", include_str!("../template/Cargo.toml.in")),
     ("README.md", include_str!("../template/README.md.in")),
     (".gitignore", include_str!("../template/gitignore")),
+    ("Dockerfile", include_str!("../template/Dockerfile")),
+    (".dockerignore", include_str!("../template/dockerignore")),
+    ("compose.yaml", include_str!("../template/compose.yaml")),
+    (
+        "kubernetes.yaml",
+        include_str!("../template/kubernetes.yaml"),
+    ),
     ("cluster.toml", include_str!("../template/cluster.toml")),
     (
         "three-nodes.toml",
@@ -65,14 +72,14 @@ pub(crate) struct New {
 impl New {
     pub(crate) fn run(self, output: &Output) -> Result<()> {
         let name = self.name()?;
-        let dependency = self.dependency()?;
+        let checkout = self.checkout()?;
 
         let directory = self.directory.display();
         fs::create_dir(&self.directory).with_context(|| {
             format!("cannot create {directory}; give a new directory in an existing one")
         })?;
 
-        if let Err(error) = self.write(name, &dependency) {
+        if let Err(error) = self.write(name, checkout.as_deref()) {
             // A partly written directory would make the next attempt fail.
             let _ = fs::remove_dir_all(&self.directory);
             return Err(error.context(format!("cannot write to {directory}")));
@@ -110,8 +117,8 @@ impl New {
         Ok(name)
     }
 
-    /// Returns the key of the manifest that locates Greenroom.
-    fn dependency(&self) -> Result<String> {
+    /// Returns the quoted path of the checkout to depend on, or `None` to use the release.
+    fn checkout(&self) -> Result<Option<String>> {
         let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let checkout = self.greenroom.as_ref().unwrap_or(&own);
         let manifest = fs::read_to_string(checkout.join("Cargo.toml")).unwrap_or_default();
@@ -123,7 +130,7 @@ impl New {
                 self.greenroom.is_none(),
                 "{path} is not the root of a checkout of Greenroom"
             );
-            return Ok(format!("version = {:?}", env!("CARGO_PKG_VERSION")));
+            return Ok(None);
         }
 
         let path = if cfg!(windows) {
@@ -133,23 +140,18 @@ impl New {
             checkout.canonicalize()?
         };
 
-        // A JSON string is also a TOML string.
-        Ok(format!("path = {}", serde_json::to_string(&path)?))
+        // A JSON string is also one in TOML, in YAML and in a Dockerfile.
+        Ok(Some(serde_json::to_string(&path)?))
     }
 
     #[expect(clippy::disallowed_methods, reason = "a token must be unpredictable")]
-    fn write(&self, name: &str, dependency: &str) -> Result<()> {
+    fn write(&self, name: &str, checkout: Option<&str>) -> Result<()> {
         fs::create_dir(self.directory.join("src"))?;
         let previous = self.directory.join("previous");
         fs::create_dir(&previous)?;
 
         for (path, text) in FILES {
-            let text = text
-                .replace("@NAME@", name)
-                .replace("@GREENROOM@", dependency)
-                // The template is its own previous release. A service needs a copy that stays.
-                .replace(r#"#[path = "."]"#, r#"#[path = "../previous"]"#);
-
+            let text = fill_in(text, name, checkout);
             if let Some(module) = path.strip_prefix("src/") {
                 fs::write(previous.join(module), &text)?;
             }
@@ -170,4 +172,26 @@ impl New {
             .open(self.directory.join("admin.token"))?;
         Ok(writeln!(file, "{:032x}", u128::from_be_bytes(token))?)
     }
+}
+
+/// Replaces the placeholders of a `template`. The lines that mention the checkout are left out if
+/// there is none.
+fn fill_in(template: &str, name: &str, checkout: Option<&str>) -> String {
+    let dependency = match checkout {
+        Some(path) => format!("path = {path}"),
+        None => format!("version = {:?}", env!("CARGO_PKG_VERSION")),
+    };
+
+    // Kubernetes allows no underscore in a name, and no hyphen at its end.
+    let label = name.replace('_', "-");
+
+    let is_kept = |line: &&str| checkout.is_some() || !line.contains("@CHECKOUT");
+    String::from_iter(template.split_inclusive('\n').filter(is_kept))
+        .replace("@NAME@", name)
+        .replace("@LABEL@", label.trim_end_matches('-'))
+        .replace("@GREENROOM@", &dependency)
+        .replace(" @CHECKOUT_ONLY@", "")
+        .replace("@CHECKOUT@", checkout.unwrap_or_default())
+        // The template is its own previous release. A service needs a copy that stays.
+        .replace(r#"#[path = "."]"#, r#"#[path = "../previous"]"#)
 }

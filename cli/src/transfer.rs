@@ -1,4 +1,5 @@
-//! `greenroom export` and `import`, which move a stopped service to another store or shard count.
+//! `greenroom export` and `import`, which move a stopped service to another store or shard count, and
+//! `greenroom raise-cluster-id`. They work on the data that the service's configuration names.
 
 use std::path::{Path, PathBuf};
 
@@ -7,6 +8,7 @@ use clap::Args;
 use greenroom::cluster::backup::{Transfer, TransferProgress};
 use greenroom::cluster::{Cluster, ClusterBuilder};
 use indicatif::{HumanBytes, HumanCount};
+use serde_json::json;
 
 use crate::output::{Output, printable, table};
 
@@ -25,6 +27,14 @@ pub(crate) struct Export {
 pub(crate) struct Import {
     /// The file from `greenroom export`
     file: PathBuf,
+    #[command(flatten)]
+    service: Service,
+}
+
+#[derive(Args)]
+pub(crate) struct RaiseClusterId {
+    /// The new ID: 1 at first, and higher than every earlier one, even if the backup is older
+    id: u8,
     #[command(flatten)]
     service: Service,
 }
@@ -59,8 +69,8 @@ impl Export {
 
         let title = format!("exported {}", self.file.display());
         let next = format!(
-            "Set `cluster.id = {}`, an empty `node.data_dir`, and the new store or shard count. \
-             Then run `greenroom import` on one voter.",
+            "Set an empty `node.data_dir`, and the new store or shard count. Unless the new cluster \
+             runs on PostgreSQL alone, set `cluster.id = {}`. Then run `greenroom import` once.",
             u32::from(summary.cluster_id) + 1
         );
 
@@ -76,6 +86,20 @@ impl Import {
         let title = format!("imported {}", self.file.display());
         let next = "Start this node, and then any others with empty data directories.";
         print(&summary, &title, next, output)
+    }
+}
+
+impl RaiseClusterId {
+    pub(crate) async fn run(self, output: &Output) -> Result<()> {
+        let id = self.id;
+        self.service.builder().raise_cluster_id(id).await?;
+
+        output.print(&json!({ "cluster_id": id }), || {
+            format!(
+                "The cluster has the ID {id}. Start the nodes. Their work is paused until you run \
+                 `greenroom tasks resume`."
+            )
+        })
     }
 }
 
