@@ -10,7 +10,9 @@ use std::time::Duration;
 use greenroom::remote::{Node, ReconnectingRef, TestCa};
 use greenroom::saga::IdempotencyTable;
 use greenroom::{ActorRef, System};
+use greenroom_launcher::NodeSpec;
 use greenroom_launcher::ProcessCluster;
+use greenroom_support::namespaces::Namespaces;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -18,7 +20,6 @@ use crate::backend::{CONFIG_FILE, SharedConfig};
 use crate::bank::{Bank, BankMode, BankMsg};
 use crate::fault::{Fault, FaultAction, FaultKind};
 use crate::gateway::{GATEWAY, GatewayCalls as _, GatewayMsg};
-use crate::namespaces::Namespaces;
 use crate::node::{BANK, UPGRADED};
 use crate::status::NodeStatus;
 use crate::throttle::Throttle;
@@ -288,7 +289,12 @@ async fn start_node(
     };
 
     let command = namespaces.command(node, &nodes.program);
-    nodes.spawn(command, &namespaces.node_spec(node)).await
+    let spec = NodeSpec {
+        index: node,
+        listen_address: namespaces.address(node),
+        peer_addresses: namespaces.addresses(),
+    };
+    nodes.spawn(command.into(), &spec).await
 }
 
 /// Stores `count` in `data_dir`. Fails if an earlier run has stored a different count.

@@ -11,6 +11,8 @@ use tempfile::TempDir;
 use tokio::process::Command;
 use tokio::sync::mpsc;
 
+use crate::rig::{Cli, Rig, assert_contains};
+
 /// A dump of the schema of a cluster with the default name.
 pub(crate) struct Dump {
     url: String,
@@ -52,14 +54,18 @@ impl Dump {
     }
 }
 
+fn sole_voter() -> greenroom::cluster::ClusterBuilder {
+    let address = greenroom_support::ports::reserve().to_string();
+    Cluster::builder()
+        .node_name("local")
+        .voters([("local", address)])
+}
+
 /// Starts a cluster of one node, runs `saga` orchestrated and choreographed, and stops
 /// the cluster. Returns the two idempotency keys.
 async fn run_sagas(dir: &Path, url: &str, id: u8, saga: &str) -> [IdempotencyKey; 2] {
     let system = System::new("shop");
-    let builder = Cluster::builder()
-        .data_dir(dir)
-        .postgres(url)
-        .cluster_id(id);
+    let builder = sole_voter().data_dir(dir).postgres(url).cluster_id(id);
     let cluster = builder.start(&system).await.expect("start the node");
     cluster.resume_tasks().await.expect("the node leads");
 
@@ -103,7 +109,7 @@ async fn new_sagas_do_not_reuse_the_keys_of_those_that_a_restore_has_lost() {
     // A node with a wrong ID must not use that ID up.
     let stray_dir = TempDir::new().unwrap();
     let system = System::new("stray");
-    let stray = Cluster::builder().data_dir(stray_dir.path()).postgres(&url);
+    let stray = sole_voter().data_dir(stray_dir.path()).postgres(&url);
     drop(stray.cluster_id(9).start(&system).await);
     drop(system.shutdown().await);
 
@@ -125,4 +131,36 @@ async fn new_sagas_do_not_reuse_the_keys_of_those_that_a_restore_has_lost() {
 
         lost = new;
     }
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn one_command_accepts_the_restored_database_of_a_cluster_on_postgres_alone() {
+    let server = Server::start_with_options("-c fsync=off").unwrap();
+    let url = server.connection_string();
+    let mut rig = Rig::new(1, 0);
+    rig.settings.insert("postgres.url", url.clone());
+    rig.start(&["n1"]).await;
+
+    rig.increment("n1", "visits", "dumped").await;
+    let dump = server.dump("greenroom_greenroom");
+    rig.increment("n1", "visits", "lost").await;
+    rig.kill("n1").await;
+    server.restore(&dump);
+
+    rig.spawn("n1");
+    assert_contains(&rig.failure("n1").await, &["greenroom raise-cluster-id"]);
+
+    let cli = Cli::default().env("GREENROOM__POSTGRES__URL", &url);
+    cli.fails("raise-cluster-id 0", &["give a higher one"])
+        .await;
+    cli.ok("raise-cluster-id 1").await;
+
+    rig.start(&["n1"]).await;
+    assert_eq!(rig.increment("n1", "visits", "new").await, 2);
+
+    let (_, metrics) = rig.get("n1", "/metrics").await;
+    let mut lines = metrics.lines();
+    let paused = lines.find(|line| line.starts_with("greenroom_shards_paused"));
+    assert!(!paused.unwrap().ends_with(" 0"), "the work is not paused");
 }

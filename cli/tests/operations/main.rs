@@ -12,6 +12,9 @@ mod etcd;
 // Pausing a server needs `/proc`.
 #[cfg(target_os = "linux")]
 mod failover;
+// Network namespaces need Linux.
+#[cfg(target_os = "linux")]
+mod fleet;
 mod formats;
 mod gray_failures;
 mod history;

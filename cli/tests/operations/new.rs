@@ -54,6 +54,37 @@ async fn new_refuses_bad_names_and_overwrites_nothing() {
     assert_contains(&upgrade, &[r#"#[path = "../previous"]"#]);
 }
 
+#[tokio::test]
+#[ignore = "requires docker-compose"]
+async fn compose_file_is_valid_and_its_replicas_have_only_a_url() {
+    let dir = tempfile::tempdir().unwrap();
+    let project = generate(dir.path(), "my_shop").await;
+
+    let mut compose = std::process::Command::new("docker-compose");
+    let output = compose
+        .args(["config", "--format=json"])
+        .current_dir(&project)
+        .output();
+    let output = output.expect("docker-compose is installed");
+    assert!(
+        output.status.success() && output.stderr.is_empty(),
+        "{output:?}"
+    );
+
+    let config: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let service = &config["services"]["service"];
+    assert_eq!(service["deploy"]["replicas"], 3);
+    assert_eq!(service["volumes"], json!(null));
+    assert_eq!(service["environment"].as_object().unwrap().len(), 1);
+
+    // The image has the checkout where the manifest expects it.
+    let checkout = service["build"]["additional_contexts"]["greenroom"].to_string();
+    for file in ["Dockerfile", "Cargo.toml"] {
+        let text = fs::read_to_string(project.join(file)).unwrap();
+        assert!(text.contains(&checkout) && !text.contains('@'), "{text}");
+    }
+}
+
 pub(crate) async fn generate(parent: &Path, name: &str) -> PathBuf {
     let project = parent.join(name);
     let command = format!("new {}", project.display());

@@ -43,3 +43,36 @@ async fn cluster_grows_to_a_second_database() {
     load.make_progress().await;
     load.finish(&rig, "n2").await;
 }
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn cluster_on_postgres_alone_moves_with_its_logs_and_terms() {
+    let servers = [(); 2].map(|()| Server::start_with_options("-c fsync=off").unwrap());
+    let [source, target] = servers.each_ref().map(Server::connection_string);
+    let mut rig = rig(2, 0);
+    rig.settings.insert("postgres.url", source.clone());
+    rig.start(&NODES).await;
+
+    let mut load = Load::start(&rig);
+    load.make_progress().await;
+
+    let term = |server: &Server| {
+        let query = "SELECT min(term) FROM greenroom_greenroom.greenroom_leaders";
+        server.query(query).parse::<u64>().unwrap()
+    };
+    let before = term(&servers[0]);
+
+    let cli = rig.cli("n1").env("GREENROOM_SOURCE_URL", &source);
+    let cli = cli.env("GREENROOM_TARGET_URL", &target);
+    cli.ok("shards move 0-15 --cluster-name greenroom").await;
+
+    rig.settings.insert("postgres.url", target);
+    for node in NODES {
+        rig.kill(node).await;
+    }
+
+    rig.start(&NODES).await;
+    load.make_progress().await;
+    load.finish(&rig, "n2").await;
+    assert!(term(&servers[1]) > before);
+}

@@ -39,7 +39,7 @@ fn configure(directory: &Path, id: usize, shards: u32, store: &str) -> String {
     let path = directory.join(format!("{id}.toml"));
     let data = directory.join(id.to_string());
     let text = format!(
-        "cluster = {{ name = 'shop{id}', id = {id} }}\nnode.data_dir = {data:?}\n\
+        "cluster.name = 'shop{id}'\ncluster.id = {id}\nnode.data_dir = {data:?}\n\
          sharding.shard_count = {shards}\n{store}"
     );
     fs::write(&path, text).expect("write the configuration");
@@ -81,8 +81,11 @@ async fn waiting_orders_move_between_stores_and_shard_counts() {
     let url = server.connection_string();
     let one = format!("postgres.url = {url:?}");
 
+    // Unlike the other one, this cluster keeps Raft.
+    let voter = greenroom_support::ports::reserve();
     let two = format!(
-        "postgres.databases = [{{ url = {url:?}, shards = '0-9' }}, \
+        "node.name = 'n0'\ncluster.voters.n0 = '{voter}'\n\
+         postgres.databases = [{{ url = {url:?}, shards = '0-9' }}, \
          {{ url = {:?}, shards = '10-19' }}]",
         format!("{url} dbname=second")
     );
@@ -313,6 +316,7 @@ async fn read_model_that_is_ahead_of_its_cursors_gets_each_event_once() {
         let system = System::new("meters");
         let cluster = Cluster::builder()
             .file(dir.join(format!("{id}.toml")))
+            .node_name("n0")
             .start(&system)
             .await
             .unwrap();
@@ -347,7 +351,12 @@ async fn read_model_that_is_ahead_of_its_cursors_gets_each_event_once() {
             }
         }
 
-        cluster.journal("notes").claim("the test").await.unwrap();
+        cluster
+            .journal("notes")
+            .expect("the node has a name")
+            .claim("the test")
+            .await
+            .unwrap();
         system.shutdown().await.unwrap();
 
         // As if the first node had crashed when it had stored the offset 1 for two of its shards.

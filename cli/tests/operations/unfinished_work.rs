@@ -105,7 +105,12 @@ async fn restored_cluster_fires_the_timer_and_resumes_the_saga() {
     let original = next(&mut old.attempts).await;
     let mut batch = WriteBatch::default();
     batch.put(0, 0, vec![7]);
-    old.cluster.journal("notes").write(batch).await.unwrap();
+    old.cluster
+        .journal("notes")
+        .expect("the node has a name")
+        .write(batch)
+        .await
+        .unwrap();
 
     let cli = in_process::cli(&old.cluster);
     let dir = temporary.path().display();
@@ -136,7 +141,13 @@ async fn restored_cluster_fires_the_timer_and_resumes_the_saga() {
     );
     assert_eq!(new.orders.run("a", 1).await.unwrap(), Ok(()));
 
-    let notes = new.cluster.journal("notes").read_all(0).await.unwrap();
+    let notes = new
+        .cluster
+        .journal("notes")
+        .expect("the node has a name")
+        .read_all(0)
+        .await
+        .unwrap();
     assert_eq!(notes, [(0, vec![7])]);
 
     new.cluster.system().shutdown().await.unwrap();

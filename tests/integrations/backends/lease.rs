@@ -299,7 +299,11 @@ async fn shared_state_needs_voters(server: &Server) {
 
     let mut batch = WriteBatch::default();
     batch.put(0, 0, vec![1]);
-    let error = cluster.journal("notes").write(batch).await;
+    let error = cluster
+        .journal("notes")
+        .expect("the node has a name")
+        .write(batch)
+        .await;
     assert_contains(&format!("{error:?}"), &["only elections and singletons"]);
     assert!(!data.exists());
 

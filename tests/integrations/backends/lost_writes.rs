@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use tokio_postgres::{Client, NoTls};
 
 use crate::orders::Services;
-use crate::shop::{CounterCalls as _, Counters, assert_contains, counters, start};
+use crate::shop::{CounterCalls as _, Counters, assert_contains, counters, sole_voter, start};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -56,12 +56,14 @@ impl Shop {
         let dir = TempDir::new().expect("a directory");
         let services = Services::default();
 
-        let builder = Cluster::builder().data_dir(dir.path());
+        let builder = sole_voter(Cluster::builder().data_dir(dir.path()));
         let builder = builder.cluster_name(format!("{scenario:?}"));
         let cluster = start(builder.postgres(server.connection_string())).await;
         let component = match scenario {
             Scenario::Partition => Component::Sagas(services.orders(&cluster, 1).await),
-            Scenario::NodeJournal => Component::Journal(cluster.journal("orders")),
+            Scenario::NodeJournal => {
+                Component::Journal(cluster.journal("orders").expect("the node has a name"))
+            }
             Scenario::ActiveEntity | Scenario::InactiveEntity => {
                 Component::Entity(counters(&cluster).await)
             }

@@ -29,6 +29,8 @@ mod orders;
 #[cfg(unix)]
 mod postgres;
 #[cfg(unix)]
+mod postgres_alone;
+#[cfg(unix)]
 mod projections;
 mod settings;
 #[allow(dead_code, reason = "shared with another test target")]

@@ -1,4 +1,4 @@
-//! Applies `deploy/kubernetes.yaml` to an API server, and runs its Pods in place of a kubelet.
+//! Applies the Kubernetes manifests to an API server, and runs their Pods in place of a kubelet.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,14 +16,17 @@ use crate::shop::{add, counters, get, start, stop, wait_until_ready};
 
 const NAMESPACE: &str = "shop";
 
-/// Creates the objects of the manifest. Returns the last one of each kind, with its defaults.
-async fn apply(server: &Server) -> BTreeMap<String, Value> {
+/// Creates the objects of the manifest `file`. Returns the last one of each kind, with its defaults.
+async fn apply(server: &Server, file: &str) -> BTreeMap<String, Value> {
     let labels = json!({ "pod-security.kubernetes.io/enforce": "restricted" });
     let namespace = json!({ "metadata": { "name": NAMESPACE, "labels": labels } });
     server.create("/api/v1/namespaces", &namespace).await;
 
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/kubernetes.yaml");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../..")
+        .join(file);
     let manifest = fs::read_to_string(path).expect("read the manifest");
+    let manifest = manifest.replace("@LABEL@", "shop");
     let mut objects = BTreeMap::new();
     for document in manifest.split("\n---\n") {
         let field = |name| document.lines().find_map(|line| line.strip_prefix(name));
@@ -174,7 +177,7 @@ async fn stateful_set_is_accepted_and_its_pods_form_a_cluster() {
 
     let port = TcpListener::bind("0.0.0.0:0").unwrap().local_addr();
     let kubelet = Kubelet {
-        objects: apply(&server).await,
+        objects: apply(&server, "deploy/kubernetes.yaml").await,
         server,
         ca: (ca.self_signed(&key).unwrap().pem(), Issuer::new(ca, key)),
         root: tempfile::tempdir().unwrap(),
@@ -209,5 +212,51 @@ async fn stateful_set_is_accepted_and_its_pods_form_a_cluster() {
         eventually(probe, async || get(&nodes[0], path).await.0 == 200).await;
     }
 
+    join_all(nodes.iter().map(stop)).await;
+}
+
+#[tokio::test]
+#[ignore = "requires kube-apiserver and PostgreSQL"]
+async fn deployment_of_the_template_is_accepted_and_its_pods_form_a_cluster() {
+    let server = Server::start().await;
+    let objects = apply(&server, "cli/template/kubernetes.yaml").await;
+    let mut pod = objects["deployment"]["spec"]["template"].clone();
+    assert_eq!(pod["spec"]["volumes"], Value::Null);
+
+    // The Pod Security Standard is enforced only for Pods.
+    pod["metadata"]["name"] = json!("shop-abc");
+    let account = json!({ "metadata": { "name": "default" } });
+    let namespace = format!("/api/v1/namespaces/{NAMESPACE}");
+    server
+        .create(&format!("{namespace}/serviceaccounts"), &account)
+        .await;
+    server.create(&format!("{namespace}/pods"), &pod).await;
+
+    let postgres = greenroom_support::postgres::Server::start().expect("PostgreSQL is installed");
+    let container = &pod["spec"]["containers"][0];
+    let start_pod = || {
+        // The Pods share this host, so each needs a port of its own.
+        let port = greenroom_support::ports::reserve().port();
+        let variable = |variable: &Value| {
+            let value = match variable["value"].as_str() {
+                Some(value) => value.replace(":7000", &format!(":{port}")),
+                None => postgres.connection_string(),
+            };
+            (text(&variable["name"]).to_owned(), value)
+        };
+        start(Cluster::builder().env(items(&container["env"]).map(variable)))
+    };
+
+    let nodes = join_all([(); 3].map(|()| start_pod())).await;
+    let counters = join_all(nodes.iter().map(counters)).await;
+    wait_until_ready(&nodes).await;
+
+    for (number, (node, counters)) in (1..).zip(nodes.iter().zip(&counters)) {
+        assert_eq!(add(counters, "visits", 1).await, number);
+        for probe in ["startupProbe", "livenessProbe", "readinessProbe"] {
+            let path = text(&container[probe]["httpGet"]["path"]);
+            eventually(probe, async || get(node, path).await.0 == 200).await;
+        }
+    }
     join_all(nodes.iter().map(stop)).await;
 }

@@ -15,8 +15,8 @@ use tokio_postgres::{Client, NoTls};
 
 use crate::orders::Services;
 use crate::shop::{
-    Counter, CounterCalls as _, Deployment, VOTERS, add, assert_contains, counters, refusal, start,
-    stop, wait_until_ready,
+    Counter, CounterCalls as _, Deployment, VOTERS, add, assert_contains, counters, refusal,
+    sole_voter, start, stop, wait_until_ready,
 };
 
 /// A name that needs quoting in SQL.
@@ -27,7 +27,7 @@ fn server() -> Server {
 }
 
 fn node(dir: &Path, name: &str) -> ClusterBuilder {
-    Cluster::builder().data_dir(dir).cluster_name(name)
+    sole_voter(Cluster::builder().data_dir(dir).cluster_name(name))
 }
 
 async fn connect(server: &Server) -> Client {
@@ -39,7 +39,7 @@ async fn connect(server: &Server) -> Client {
 
 /// Appends a record to the node's journal, and returns the number of records.
 async fn count_run(cluster: &Cluster) -> u64 {
-    let journal = cluster.journal("runs");
+    let journal = cluster.journal("runs").expect("the node has a name");
     let runs = journal.read_all(0).await.expect("read the journal").len() as u64;
     let mut batch = WriteBatch::default();
     batch.put(0, runs, Vec::new());

@@ -19,6 +19,7 @@ pub mod http;
 #[cfg(all(unix, feature = "kubernetes"))]
 pub mod kubernetes;
 pub mod logs;
+pub mod namespaces;
 pub mod ports;
 #[cfg(unix)]
 pub mod postgres;

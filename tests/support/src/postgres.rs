@@ -258,6 +258,15 @@ impl Server {
 
     /// Like [`pgbouncer`](Self::pgbouncer), with further lines of `settings`.
     pub fn pgbouncer_with(&self, settings: &str) -> PgBouncer {
+        self.pgbouncer_through(|program| Command::new(program), settings)
+    }
+
+    /// Like [`pgbouncer_with`](Self::pgbouncer_with). `command` returns what runs the program.
+    pub fn pgbouncer_through(
+        &self,
+        command: impl FnOnce(&Path) -> Command,
+        settings: &str,
+    ) -> PgBouncer {
         let dir = self.dir.path().display();
         let config = format!(
             "[databases]\npostgres = host={dir} user=greenroom\n\
@@ -269,7 +278,7 @@ impl Server {
 
         let debian = Some("/usr/sbin/pgbouncer").filter(|path| Path::new(path).exists());
         let mut process = Process::spawn(
-            Command::new(debian.unwrap_or("pgbouncer"))
+            command(Path::new(debian.unwrap_or("pgbouncer")))
                 .args(is_root().then_some("--user=postgres"))
                 .arg(path)
                 .stderr(Stdio::piped()),
@@ -343,7 +352,7 @@ pub struct PgBouncer {
     pub connection_string: String,
 }
 
-fn is_root() -> bool {
+pub fn is_root() -> bool {
     fs::metadata("/proc/self").is_ok_and(|metadata| metadata.uid() == 0)
 }
 

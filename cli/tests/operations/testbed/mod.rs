@@ -39,6 +39,8 @@ pub(crate) enum Backend {
     Raft,
     RaftAndPostgres,
     EtcdAndPostgres,
+    #[allow(dead_code, reason = "the tests have a `Fleet` for it")]
+    Postgres,
 }
 
 /// A fault of a node that keeps running.
@@ -82,6 +84,7 @@ impl Testbed {
             .collect();
         match &etcd {
             Some(etcd) => rig.settings.insert("etcd.endpoints", etcd.url().to_owned()),
+            None if backend == Backend::Postgres => None,
             None => rig.settings.insert("cluster.voters", voters.join(",")),
         };
 
@@ -210,6 +213,11 @@ impl Testbed {
 
         if before.contains_key("etcd.endpoints") {
             self.rig.settings.insert("etcd.lease_ttl", "8s".to_owned());
+        } else if !before.contains_key("cluster.voters") {
+            self.rig
+                .settings
+                .insert("postgres.lease_ttl", "8s".to_owned());
+            self.rig.settings.remove("sharding.lease_duration");
         }
 
         self.rolling_restart().await;

@@ -130,7 +130,7 @@ async fn timers(nodes: &[Cluster], run: u64) -> Result<u64, Failure> {
 }
 
 async fn journal(nodes: &[Cluster], run: u64) -> Result<u64, Failure> {
-    let journal = nodes[0].journal("runs");
+    let journal = nodes[0].journal("runs")?;
     let mut batch = WriteBatch::default();
     batch.put(0, run, Vec::new());
     journal.write(batch).await?;
@@ -153,7 +153,7 @@ async fn sagas(nodes: &[Cluster], run: u64) -> Result<u64, Failure> {
 }
 
 async fn two_phase(nodes: &[Cluster]) -> Result<u64, Failure> {
-    let table = Arc::new(TransactionalTable::new(nodes[0].journal("table")));
+    let table = Arc::new(TransactionalTable::new(nodes[0].journal("table")?));
     let key = ParticipantKey::from_static("table");
     let participant = nodes[0].participant(&key, Arc::clone(&table)).await?;
 
@@ -327,6 +327,15 @@ async fn embedded_raft_and_postgres() {
     let postgres = postgres();
     let url = postgres.connection_string();
     check(|builder| embedded(builder).postgres(&url), &[]).await;
+}
+
+#[cfg(unix)]
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn postgres_alone() {
+    let postgres = postgres();
+    let url = postgres.connection_string();
+    check(|builder| builder.postgres(&url), &["Paxos"]).await;
 }
 
 #[cfg(unix)]

@@ -219,6 +219,28 @@ async fn etcd_and_postgres() {
     suite.fail_nodes().await;
 }
 
+#[cfg(unix)]
+#[tokio::test]
+#[ignore = "requires PostgreSQL and PgBouncer"]
+async fn postgres_alone() {
+    let postgres = greenroom_support::postgres::Server::start_with_options("-c fsync=off");
+    let postgres = postgres.expect("PostgreSQL is installed");
+    let pooler = postgres.pgbouncer();
+    let configure = |_| {
+        Cluster::builder()
+            .postgres(&pooler.connection_string)
+            .toml(SHARDING)
+            .toml("postgres.lease_ttl = '2s'")
+    };
+
+    let mut suite = Suite::start(&configure, true).await;
+    postgres.kill();
+    suite.wait_for_expiry().await;
+    postgres.start_process();
+    suite.settle().await;
+    suite.fail_nodes().await;
+}
+
 /// A new etcd leader resets every lease, so the TTL does not bound the failover time.
 #[cfg(unix)]
 #[tokio::test]

@@ -6,10 +6,10 @@ use greenroom::cluster::{Cluster, ClusterBuilder};
 use tempfile::TempDir;
 
 use super::fixture::{connect, create_database, list, server};
-use crate::shop::{assert_contains, refusal, start, stop};
+use crate::shop::{assert_contains, refusal, sole_voter, start, stop};
 
 fn node(dir: &Path, list: &str) -> ClusterBuilder {
-    let builder = Cluster::builder()
+    let builder = sole_voter(Cluster::builder())
         .data_dir(dir)
         .toml("sharding.shard_count = 12");
     builder.env([("GREENROOM__POSTGRES__DATABASES", list)])

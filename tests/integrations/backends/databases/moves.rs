@@ -185,6 +185,7 @@ async fn shards_move_under_load_despite_interruptions_slow() {
     shop.nodes[0]
         .cluster
         .journal("runs")
+        .expect("the node has a name")
         .write(batch)
         .await
         .unwrap();
@@ -198,7 +199,12 @@ async fn shards_move_under_load_despite_interruptions_slow() {
     move_under_load(&mut shop, [a, b], [6..=11, 0..=5], &config(a)).await;
     move_under_load(&mut shop, [a, c], [0..=5, 6..=11], &config(c)).await;
 
-    let records = shop.nodes[0].cluster.journal("runs").read_all(0).await;
+    let records = shop.nodes[0]
+        .cluster
+        .journal("runs")
+        .expect("the node has a name")
+        .read_all(0)
+        .await;
     assert_eq!(records.unwrap(), [(0, vec![7])]);
 
     shop.stop().await;

@@ -56,7 +56,10 @@ async fn outage(shop: &mut Shop, servers: &[Server; 3], down: usize, hangs: bool
 
     let orders = shop.nodes[0].orders.clone();
     tokio::spawn(async move { orders.start(order.to_string(), order).await });
-    let journal = shop.nodes[0].cluster.journal(name);
+    let journal = shop.nodes[0]
+        .cluster
+        .journal(name)
+        .expect("the node has a name");
     let mut batch = WriteBatch::default();
     batch.put(0, 0, Vec::new());
 

@@ -128,7 +128,7 @@ impl Shop {
             );
 
         let builder = match self.store {
-            Store::Postgres => builder.postgres(&url),
+            Store::Postgres => crate::shop::sole_voter(builder).postgres(&url),
             Store::Embedded => builder,
         };
 

@@ -6,8 +6,7 @@ use futures::future::join_all;
 use greenroom::cluster::Cluster;
 use greenroom::durable::{FeedItem, Projection, ProjectionTransaction};
 use greenroom::postgres::Postgres;
-use greenroom::unstable::cluster::{ClusterBuilderExt, ClusterExt};
-use greenroom::unstable::journal::MemoryStorage;
+use greenroom::unstable::cluster::ClusterExt;
 use tokio_postgres::types::Type;
 
 use super::fixture::{connect, server};
@@ -21,8 +20,7 @@ async fn twelve_projections_work_with_a_pool_of_two() {
     let pooler = server.pgbouncer_with("default_pool_size = 2");
     let builder = Cluster::builder()
         .toml("sharding.shard_count = 8")
-        .postgres(&pooler.connection_string)
-        .storage(MemoryStorage::default(), MemoryStorage::default());
+        .postgres(&pooler.connection_string);
     let cluster = start(builder).await;
     let counters = counters(&cluster).await;
 

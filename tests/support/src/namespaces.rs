@@ -3,10 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
-use std::process;
-
-use greenroom_launcher::NodeSpec;
-use tokio::process::Command;
+use std::process::{self, Command};
 
 /// The port on which nodes listen inside their namespaces.
 const PORT: u16 = 7_000;
@@ -54,7 +51,7 @@ impl Namespaces {
     }
 
     /// Returns the IP address of `host`. The index `count` refers to the root namespace.
-    fn ip_address(&self, host: usize) -> String {
+    pub fn ip_address(&self, host: usize) -> String {
         // Derive the subnet from the pid, so that concurrent runs are unlikely to collide.
         format!("10.77.{}.{}", process::id() % 256, host + 1)
     }
@@ -64,12 +61,9 @@ impl Namespaces {
         format!("{}:{PORT}", self.ip_address(host))
     }
 
-    pub fn node_spec(&self, node: usize) -> NodeSpec {
-        NodeSpec {
-            index: node,
-            listen_address: self.address(node),
-            peer_addresses: (0..self.count).map(|peer| self.address(peer)).collect(),
-        }
+    /// Returns the [`address`](Self::address) of each host.
+    pub fn addresses(&self) -> Vec<String> {
+        (0..self.count).map(|host| self.address(host)).collect()
     }
 
     /// Returns a command that runs `program` in the namespace of `host`.
@@ -132,9 +126,7 @@ impl Drop for Namespaces {
 }
 
 fn ip(arguments: &str) -> io::Result<()> {
-    let output = process::Command::new("ip")
-        .args(arguments.split(' '))
-        .output()?;
+    let output = Command::new("ip").args(arguments.split(' ')).output()?;
     if output.status.success() {
         return Ok(());
     }
