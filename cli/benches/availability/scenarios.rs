@@ -12,10 +12,11 @@ use tokio::time::{Instant, sleep};
 use crate::rig::Rig;
 use crate::testbed::{Backend, GrayFailure, LONG_TIMEOUTS, NODES, Request, Testbed};
 
-const BACKENDS: [(&str, Backend); 3] = [
+const BACKENDS: [(&str, Backend); 4] = [
     ("Raft", Backend::Raft),
     ("Raft, PostgreSQL", Backend::RaftAndPostgres),
     ("etcd, PostgreSQL", Backend::EtcdAndPostgres),
+    ("PostgreSQL alone", Backend::Postgres),
 ];
 
 const FAULTS: [(&str, Fault); 13] = [
@@ -134,7 +135,7 @@ pub(crate) async fn run() {
     for ((name, fault), (store, backend)) in
         FAULTS.iter().flat_map(|fault| BACKENDS.map(|b| (fault, b)))
     {
-        let has_disks = backend != Backend::EtcdAndPostgres;
+        let has_disks = matches!(backend, Backend::Raft | Backend::RaftAndPostgres);
         let needs_disks = matches!(fault, Fault::Gray(GrayFailure::SlowDisk(_), _));
         let row = format!("| {name} | {store} |");
         if args.selects(&row) && (has_disks || !needs_disks) {
@@ -146,11 +147,14 @@ pub(crate) async fn run() {
 async fn measure(args: &Args, fault: Fault, backend: Backend) -> String {
     let configure = |rig: &mut Rig| {
         args.configure(rig);
-        if matches!(fault, Fault::RoundTrip(201..)) {
+        if matches!(fault, Fault::RoundTrip(201..)) && backend != Backend::Postgres {
             rig.settings
                 .extend(LONG_TIMEOUTS.map(|(key, value)| (key, value.to_owned())));
         }
     };
+
+    // Its leases are several times as long.
+    let patience = if backend == Backend::Postgres { 4 } else { 1 };
 
     let mut testbed = Testbed::start(backend, configure).await;
     let leader = testbed.concentrate_leaders().await;
@@ -163,7 +167,7 @@ async fn measure(args: &Args, fault: Fault, backend: Backend) -> String {
         Fault::None => {}
         Fault::Signal(signal, node) => {
             testbed
-                .restart((leader + node) % 3, signal, SETTLE_TIME)
+                .restart((leader + node) % 3, signal, SETTLE_TIME * patience)
                 .await
         }
         Fault::RollingRestart => testbed.rolling_restart().await,
@@ -176,7 +180,8 @@ async fn measure(args: &Args, fault: Fault, backend: Backend) -> String {
         Fault::RoundTrip(millis) => testbed.set_round_trip_time(Duration::from_millis(millis)),
     }
 
-    sleep(FAULT_DURATION.saturating_sub(start.elapsed()).max(WARM_UP)).await;
+    let remaining = (FAULT_DURATION * patience).saturating_sub(start.elapsed());
+    sleep(remaining.max(WARM_UP)).await;
     let end = Instant::now();
 
     // The requests in flight must end as they would if the fault went on.

@@ -25,9 +25,8 @@ pub struct Options {
 pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
     // With shards of its own, the third voter would hold up the callers while it catches up.
     let mut testbed = Testbed::start(Layout {
-        nodes: 3,
         hosts: 2,
-        databases: 0,
+        ..Layout::new(3, 0)
     })?;
     testbed.nodes.pop();
     fs::remove_dir_all(testbed.data_dir(2))?;

@@ -22,8 +22,8 @@ use crate::testbed::{Layout, Testbed, pause};
 
 const NODES: usize = 3;
 
-/// The number of callers that measure the capacity.
-const CALLERS: u64 = 192;
+/// The number of callers that measure the capacity. Fewer make smaller batches, and get less.
+const CALLERS: u64 = 768;
 
 /// The loads during a burst and after it, as multiples of the capacity.
 const BURST_LOAD: f64 = 3.0;
@@ -60,20 +60,32 @@ pub struct Counts {
     measured: AtomicU64,
     /// When the last failed call was due, in milliseconds from the start.
     last_failed_ms: AtomicU64,
+    /// The longest time that a caller's task has waited for its first turn, in milliseconds.
+    latest_start_ms: AtomicU64,
 }
 
 pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
-    report::rounds(options.rounds, &[options.seconds], round)
+    let layouts = [Layout::new(NODES, 0), Layout::on_postgres_alone(NODES)];
+    report::rounds(options.rounds, &layouts, |layout| {
+        round(layout, options.seconds)
+    })
 }
 
-fn round(seconds: u64) -> Result<Row, BoxError> {
+/// Returns a text that changes with each election on PostgreSQL alone.
+fn terms(testbed: &Testbed) -> Option<String> {
+    let query = "SELECT sum(term) FROM greenroom_greenroom.greenroom_leaders";
+    Some(testbed.servers.first()?.query(query))
+}
+
+fn round(layout: Layout, seconds: u64) -> Result<Row, BoxError> {
     let duration = Duration::from_secs(seconds);
-    let mut testbed = Testbed::start(Layout::new(NODES, 0))?;
+    let mut testbed = Testbed::start(layout)?;
     testbed.load_for(1.0, CALLERS)?;
     let capacity = testbed.load_for(seconds as f64 / 3.0, CALLERS)?.per_second;
 
     let owners = |testbed: &Testbed| testbed.nodes[0].call::<Vec<Option<String>>>(&Request::Owners);
     let owners_before = owners(&testbed)?;
+    let terms_before = terms(&testbed);
     for node in &testbed.nodes {
         let capacity = capacity / NODES as f64;
         node.send(&Request::Burst(Burst { capacity, duration }))?;
@@ -91,13 +103,19 @@ fn round(seconds: u64) -> Result<Row, BoxError> {
         failed: unknown,
     });
     testbed.verify()?;
+    if terms(&testbed) != terms_before {
+        return Err("the burst has caused an election".into());
+    }
 
     let goodput = each(|counts| &counts.measured).sum::<u64>() as f64 / (seconds as f64 / 2.0);
     let last_failed = each(|counts| &counts.last_failed_ms).max().unwrap_or(0);
     let recovery = Duration::from_millis(last_failed).saturating_sub(duration);
     let owners = owners(&testbed)?.into_iter().zip(owners_before);
 
+    let latest_start = each(|counts| &counts.latest_start_ms).max().unwrap_or(0);
+
     Ok(row! {
+        "store": if layout.databases == 0 { "Embedded" } else { "PostgreSQL alone" },
         "capacity_per_s": capacity,
         "load": BURST_LOAD,
         "goodput_per_s": goodput,
@@ -106,6 +124,7 @@ fn round(seconds: u64) -> Result<Row, BoxError> {
         "unknown": unknown,
         "moved_shards": owners.filter(|(after, before)| after != before).count(),
         "recovery_s": recovery.as_secs_f64(),
+        "latest_start_s": latest_start as f64 / 1e3,
     })
 }
 
@@ -158,11 +177,16 @@ struct Callers {
 impl Callers {
     /// The timeout starts at `due`, so a late caller cannot hide a delay.
     async fn call(self: Arc<Self>, number: u64, due: Duration) {
-        let remaining = TIMEOUT.saturating_sub(self.start.elapsed().saturating_sub(due));
+        let counts = &self.counts;
+        let delay = self.start.elapsed().saturating_sub(due);
+        counts
+            .latest_start_ms
+            .fetch_max(delay.as_millis() as u64, Ordering::Relaxed);
+
+        let remaining = TIMEOUT.saturating_sub(delay);
         let ledger = self.ledgers.get(&ledger::key(number % ACTIVE));
         let append = ledger.append(ledger::event(number)).timeout(remaining);
 
-        let counts = &self.counts;
         let count = |field: &AtomicU64| _ = field.fetch_add(1, Ordering::Relaxed);
         let Err(error) = append.await else {
             count(&counts.appended);

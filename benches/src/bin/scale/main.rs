@@ -54,6 +54,8 @@ enum Command {
     Nodes(scale_out::Options),
     /// CPU time per command with one and with three PostgreSQL servers.
     Databases(scale_out::Options),
+    /// Commands per second of three nodes on PostgreSQL alone, against Raft beside PostgreSQL.
+    Backends(scale_out::Options),
     /// The rate of a projection's rebuild, and its lag.
     Projection(projection::Options),
     /// The time that an empty voter needs to catch up under load.
@@ -100,6 +102,7 @@ fn main() -> Result<(), BoxError> {
         Command::Transfer(options) => ("transfer", transfer::run(&options)?),
         Command::Nodes(options) => ("nodes", scale_out::nodes(&options)?),
         Command::Databases(options) => ("databases", scale_out::databases(&options)?),
+        Command::Backends(options) => ("backends", scale_out::backends(&options)?),
         Command::Projection(options) => ("projection", projection::run(&options)?),
         Command::CatchUp(options) => ("catch-up", catch_up::run(&options)?),
         Command::Sagas(options) => ("sagas", sagas::run(&options)?),

@@ -1,4 +1,4 @@
-//! The `nodes` and `databases` cases: the CPU time per command of clusters of several sizes.
+//! The `nodes`, `databases` and `backends` cases: the cost of a command in several clusters.
 
 use std::fs;
 use std::num::NonZeroUsize;
@@ -36,6 +36,22 @@ pub fn databases(options: &Options) -> Result<Vec<Row>, BoxError> {
     add_ratio(&mut rows, "busiest_node_cpu_us", "node_ratio");
     add_ratio(&mut rows, "busiest_database_cpu_us", "database_ratio");
 
+    Ok(rows)
+}
+
+pub fn backends(options: &Options) -> Result<Vec<Row>, BoxError> {
+    let layouts = [Layout::new(3, 1), Layout::on_postgres_alone(3)];
+    let mut rows = report::rounds(options.rounds, &layouts, |layout| {
+        round(options, (layout, CALLERS))
+    })?;
+    add_ratio(&mut rows, "appends_per_s", "ratio");
+
+    for (row, name) in rows
+        .iter_mut()
+        .zip(["Raft beside PostgreSQL", "PostgreSQL alone"])
+    {
+        row.insert(0, ("backend", name.into()));
+    }
     Ok(rows)
 }
 

@@ -30,6 +30,15 @@ pub struct Layout {
     pub hosts: usize,
     /// The number of PostgreSQL servers, or 0 for the embedded store.
     pub databases: usize,
+    pub backend: Backend,
+}
+
+/// What keeps the logs and elects the leaders.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Backend {
+    Raft,
+    /// The first database. There are no voters.
+    Postgres,
 }
 
 impl Layout {
@@ -38,6 +47,14 @@ impl Layout {
             nodes,
             hosts: nodes,
             databases,
+            backend: Backend::Raft,
+        }
+    }
+
+    pub const fn on_postgres_alone(nodes: usize) -> Self {
+        Self {
+            backend: Backend::Postgres,
+            ..Self::new(nodes, 1)
         }
     }
 }
@@ -47,6 +64,7 @@ pub struct Testbed {
     pub nodes: Vec<NodeProcess>,
     pub servers: Vec<Server>,
     directory: TempDir,
+    backend: Backend,
     hosts: usize,
     ports: Vec<u16>,
     shards: usize,
@@ -79,6 +97,7 @@ impl Testbed {
             nodes: Vec::new(),
             servers: servers.ok_or("this case requires PostgreSQL; install it")?,
             directory: tempfile::tempdir()?,
+            backend: layout.backend,
             hosts: layout.hosts,
             shards: SHARDS,
             cluster_id: 0,
@@ -130,16 +149,20 @@ impl Testbed {
         let mut config = format!(
             "[node]\nname = {}\nlisten = \"127.0.0.1:{}\"\ndata_dir = {}\n\
              [sharding]\nshard_count = {shard_count}\nweight = {}\n\
-             [cluster]\nid = {id}\n[cluster.voters]\n",
+             [cluster]\nid = {id}\n",
             json!(name(index)),
             self.ports[index],
             json!(self.data_dir(index)),
             u8::from(index < self.hosts),
         );
 
-        let voters = if self.ports.len() < 3 { 1 } else { 3 };
+        let voters = match self.backend {
+            Backend::Postgres => 0,
+            Backend::Raft if self.ports.len() < 3 => 1,
+            Backend::Raft => 3,
+        };
         for (voter, port) in self.ports.iter().take(voters).enumerate() {
-            writeln!(config, "{} = \"127.0.0.1:{port}\"", name(voter))?;
+            writeln!(config, "voters.{} = \"127.0.0.1:{port}\"", name(voter))?;
         }
 
         let url = |server: &Server| json!(server.connection_string());
