@@ -99,7 +99,8 @@ pub enum PostgresError {
     #[error(
         "PostgreSQL has lost {0}; it was restored from a backup, or failed over to an asynchronous \
          replica, so idempotency keys and fencing tokens could be issued twice: stop all nodes and \
-         start them with a higher cluster ID"
+         start them with a higher cluster ID, which on PostgreSQL alone is set by `greenroom \
+         raise-cluster-id`"
     )]
     DataLost(String),
     /// The database is not the one that a list of [`Databases`](crate::postgres::Databases) or a

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom::remote::Node;
+use greenroom_protocols::host::Retry;
 use greenroom_protocols::membership::MemberId;
 use greenroom_protocols::replicated_log::external::{
     ClusterRows, ClusterTables, Election, LogStore, MemberRow, RoundRequest, StoreError,
@@ -27,6 +28,9 @@ use crate::backend::shared_settings;
 use crate::config::Config;
 use crate::error::ClusterError;
 use crate::node::LocalNode;
+
+/// The time between two attempts to record a data loss.
+const RECORD_INTERVAL: Duration = Duration::from_millis(100);
 
 const NAME: &str = "PostgreSQL";
 
@@ -153,7 +157,10 @@ impl Session for PostgresSession {
 
     async fn leave(&mut self, exit: Exit) {
         if exit == Exit::DataLost {
-            if let Err(error) = self.store.tables.record_data_loss().await {
+            // Without the record, the next node would start as if nothing had happened.
+            let retry = Retry::polling(RECORD_INTERVAL).limit(self.own.ttl);
+            let record = retry.run(|| self.store.tables.record_data_loss(), |_| true);
+            if let Err(error) = record.await {
                 tracing::error!(%error, "failed to record the data loss in PostgreSQL");
             }
             return;

@@ -8,11 +8,22 @@ CREATE TABLE IF NOT EXISTS greenroom_cluster (
     is_only_row boolean PRIMARY KEY DEFAULT true CHECK (is_only_row)
 );
 
--- The OID of this very table. It differs in a copy that was restored from a dump, while a failover,
--- `VACUUM FULL` and `pg_upgrade` keep it.
-CREATE TABLE IF NOT EXISTS greenroom_origin (table_id oid PRIMARY KEY);
+-- Where this very table was created. A copy that was restored from a dump has another OID, or is on
+-- another server, where the same steps yield the same OID. A failover and `VACUUM FULL` change
+-- neither. `pg_upgrade` changes the server's ID, but also its version.
+CREATE TABLE IF NOT EXISTS greenroom_origin (
+    table_id oid PRIMARY KEY,
+    server_id bigint NOT NULL DEFAULT (pg_control_system()).system_identifier,
+    major_version integer NOT NULL DEFAULT current_setting('server_version_num')::integer / 10000
+);
 INSERT INTO greenroom_origin SELECT 'greenroom_origin'::regclass
     WHERE NOT EXISTS (SELECT FROM greenroom_origin);
+
+CREATE OR REPLACE VIEW greenroom_restore AS
+    SELECT table_id <> origin.tableoid OR (
+        server_id <> (pg_control_system()).system_identifier
+            AND major_version = current_setting('server_version_num')::integer / 10000
+    ) AS is_restored FROM greenroom_origin AS origin;
 
 -- One row for each process. `version` counts its rounds. It stands for election in `logs`, each with
 -- the health at the same position.
@@ -56,12 +67,17 @@ DECLARE
     ignored text;
     stored record;
 BEGIN
+    -- A standby that is only behind has lost nothing, and could not record a loss.
+    IF pg_is_in_recovery() THEN
+        RAISE 'the server is a standby' USING ERRCODE = 'read_only_sql_transaction';
+    END IF;
+
     ignored := set_config('search_path', coalesce(schema_name, current_setting('search_path')), true);
     -- The caller has given up by then, and its next rounds must not pile up.
     ignored := set_config('lock_timeout', (own_ttl / 2)::text, true);
 
     SELECT store_id, unfenced_end, cluster_id, has_lost_data,
-        (SELECT table_id <> tableoid FROM greenroom_origin) AS is_restored,
+        (SELECT is_restored FROM greenroom_restore) AS is_restored,
         (SELECT version FROM greenroom_members WHERE process = own_process) AS version
         INTO stored FROM greenroom_database LEFT JOIN greenroom_cluster ON true;
     IF stored.store_id IS DISTINCT FROM own_store THEN
@@ -82,6 +98,7 @@ BEGIN
     IF known IS NOT NULL THEN
         -- An update, so that a concurrent registration waits or fails at each isolation level.
         UPDATE greenroom_cluster SET cluster_id = cluster_id;
+        UPDATE greenroom_origin SET server_id = DEFAULT, major_version = DEFAULT;
         INSERT INTO greenroom_members SELECT own_process, own_name, own_generation, own_nonce,
                 own_address, own_key, own_settings, own_ttl, 0, '{}', '{}', false
             WHERE NOT EXISTS (

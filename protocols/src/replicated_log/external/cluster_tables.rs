@@ -31,7 +31,7 @@ const ROUND_SQL: &str = "
 
 const SELECT_STATE: &str = "
     SELECT cluster_id, has_lost_data,
-        (SELECT table_id <> tableoid FROM greenroom_origin) IS NOT FALSE AS is_restored
+        (SELECT is_restored FROM greenroom_restore) IS NOT FALSE AS is_restored
     FROM greenroom_cluster";
 
 const RECORD_LOSS_SQL: &str = "
@@ -202,7 +202,7 @@ impl ClusterTables {
     }
 
     /// Reads the state of the cluster without changing anything. Returns `None` if the schema is
-    /// empty. It has no time limit.
+    /// empty, or `postgres` is no [host](Self::host). It has no time limit.
     ///
     /// # Errors
     ///
@@ -216,7 +216,7 @@ impl ClusterTables {
         if Record::find(&transaction).await?.is_none() {
             return Ok(None);
         }
-        ClusterState::expect(&transaction, Coordination::InDatabase).await
+        ClusterState::expect(&transaction, postgres.coordination).await
     }
 
     /// Sets the cluster ID, forgets all members, and accepts the schema as it is now.

@@ -88,7 +88,8 @@ pub enum StoreError {
     /// Acknowledged writes are missing. This is a [fatal error](greenroom::System::fail).
     #[error(
         "{0}; the data was deleted or restored to an older state, so fencing tokens could be \
-         issued twice: stop all nodes and start them with a higher cluster ID"
+         issued twice: stop all nodes and start them with a higher cluster ID, which on \
+         PostgreSQL alone is set by `greenroom raise-cluster-id`"
     )]
     DataLost(String),
 }
