@@ -20,6 +20,8 @@ pub(super) struct Links {
     coordinated_at: Option<Instant>,
     /// The nodes that did not reach it then, if they were the majority.
     isolated_from: Option<Vec<String>>,
+    /// Since when it has been isolated, and the coordinator nevertheless.
+    unrelieved_since: Option<Instant>,
     /// The shard owners that this node cannot reach, each with the time since when.
     unreachable: BTreeMap<String, Instant>,
 }
@@ -33,28 +35,25 @@ impl Links {
     ) -> Option<String> {
         let lease = sharding.granted_lease()?;
         if sharding.is_coordinator() {
-            // This notices the silence before the leases of the peers run out, and this
-            // coordinator takes their shards.
-            let is_silent = |(name, registered): &(String, Duration)| {
-                let silence = sharding.silence_of(name).unwrap_or_default();
-                silence.min(*registered) > lease * 2 / 3
-            };
+            let now = Instant::now();
+            self.coordinated_at = Some(now);
+            self.isolated_from = silent_majority(sharding, peers, lease);
 
-            let members = peers.len() + 1;
-            let silent: Vec<_> = peers
-                .into_iter()
-                .filter(is_silent)
-                .map(|(name, _)| name)
-                .collect();
-            self.isolated_from = (silent.len() * 2 > members).then_some(silent);
-            self.coordinated_at = Some(Instant::now());
-        } else if sharding.has_lease()
-            && self
+            let since = self.unrelieved_since.unwrap_or(now);
+            self.unrelieved_since = self.isolated_from.is_some().then_some(since);
+            // No other node has taken over, so this is the only one that can serve.
+            if now - since > lease * 2 {
+                return None;
+            }
+        } else {
+            self.unrelieved_since = None;
+
+            let has_successor = self
                 .coordinated_at
-                .is_some_and(|time| time.elapsed() > lease)
-        {
-            // The lease is from another node.
-            self.isolated_from = None;
+                .is_some_and(|time| time.elapsed() > lease);
+            if has_successor && sharding.has_lease() {
+                self.isolated_from = None;
+            }
         }
 
         let names = self.isolated_from.as_ref()?.join(", ");
@@ -94,6 +93,32 @@ impl Links {
             gives_way: !waits || since.elapsed() > lease * 4,
         })
     }
+}
+
+/// Returns the `peers` that do not reach the coordinator on this node, if they are the majority. Each
+/// comes with the time for which it has been registered.
+fn silent_majority(
+    sharding: &Sharding,
+    peers: Vec<(String, Duration)>,
+    lease: Duration,
+) -> Option<Vec<String>> {
+    let mut members = 1;
+    let mut silent = Vec::new();
+    for (name, registered) in peers {
+        let silence = sharding.silence_of(&name).unwrap_or_default();
+        // A newcomer that has never got through says nothing about this node.
+        if silence > registered {
+            continue;
+        }
+
+        members += 1;
+        // This notices the silence before its lease runs out, and this coordinator takes its shards.
+        if silence > lease * 2 / 3 {
+            silent.push(name);
+        }
+    }
+
+    (silent.len() * 2 > members).then_some(silent)
 }
 
 /// Calls through this node to some shards do not arrive.

@@ -16,7 +16,7 @@ use greenroom_support::postgres::Server;
 use greenroom_support::wait::eventually;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::Level;
 
 use super::{lock_token, node, server};
@@ -161,7 +161,14 @@ async fn nodes_that_cannot_reach_each_other_say_so_and_have_one_leader() {
     let tokens = BTreeSet::from([lock_token(&first).await, lock_token(&second).await]);
     assert_eq!(tokens.len(), 2);
     assert!(second.election().await.unwrap().leadership().is_none());
-    join_all([&first, &second].map(stop)).await;
+
+    // Newcomers that never get through are no reason to hand over, even as the majority.
+    let third = firewalled().await;
+    for _ in 0..60 {
+        first.readiness().await.unwrap();
+        sleep(Duration::from_millis(100)).await;
+    }
+    join_all([&first, &second, &third].map(stop)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
