@@ -21,6 +21,8 @@ fn files(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
             .flatten()
             .flat_map(|entry| files(&entry.path()))
             .collect(),
+        // A node on PostgreSQL alone has no directory.
+        Err(_) if !path.exists() => BTreeMap::new(),
         Err(_) => [(path.to_owned(), fs::read(path).expect("a readable file"))].into(),
     }
 }

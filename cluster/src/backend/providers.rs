@@ -102,6 +102,8 @@ impl Preparation {
         let mut preparation = Self::default();
         if config.backend() == BackendKind::Postgres {
             preparation.postgres = Some(Prepared::new(config).await?);
+        } else {
+            postgres::check_kind(config).await?;
         }
         Ok(preparation)
     }

@@ -21,5 +21,6 @@ mod session;
 mod view;
 
 pub(super) use database::{Database, list};
+pub(super) use preparation::check_kind;
 pub(crate) use preparation::{Prepared, raise_cluster_id};
 pub(super) use session::join;

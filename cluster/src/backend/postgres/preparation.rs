@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use super::database::{explain, list};
 use super::directory::Directory;
 use crate::backend::shared_settings;
+use crate::backend::storage::REPLICATED_DIR;
 use crate::config::{BackendKind, Config};
 use crate::error::ClusterError;
 
@@ -36,6 +37,7 @@ pub(crate) struct Prepared {
 impl Prepared {
     /// Completes `config` with the cluster's ID, a name and an address. It writes nothing.
     pub(crate) async fn new(config: &mut Config) -> Result<Self, ClusterError> {
+        shared_settings::check_etcd_cluster(config)?;
         shared_settings::check_no_replicas(config)?;
 
         let postgres = first_database(config)?;
@@ -76,6 +78,20 @@ impl Prepared {
             Some(key) => node.published_key(key.clone(), self.directory.clone()),
             None => node,
         }
+    }
+}
+
+/// Refuses a new node on Raft or etcd whose schema belongs to a cluster on PostgreSQL alone, before
+/// it creates files that would keep it from joining that.
+pub(in crate::backend) async fn check_kind(config: &Config) -> Result<(), ClusterError> {
+    if !config.uses_postgres() || config.data_dir.join(REPLICATED_DIR).exists() {
+        return Ok(());
+    }
+
+    match within(ClusterTables::inspect(&first_database(config)?)).await {
+        Err(error @ PostgresError::Mismatch(_)) => Err(explain(config, &error)),
+        // Opening the databases reports any other error.
+        _ => Ok(()),
     }
 }
 
@@ -160,6 +176,12 @@ async fn choose_address(config: &mut Config, postgres: &Postgres) {
         Some(Ok(listen)) if listen.ip().is_unspecified() && listen.port() != 0 => {
             let address = SocketAddr::new(own_ip(postgres).await, listen.port());
             config.advertise = Some(address.to_string());
+
+            // `0.0.0.0` stands for any address, but its socket would accept none of IPv6.
+            if listen.is_ipv4() && address.is_ipv6() {
+                let any_address = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), listen.port());
+                config.listen = Some(any_address.to_string());
+            }
         }
         Some(_) => {}
     }

@@ -45,6 +45,13 @@ async fn schema_of_another_kind_of_cluster_is_refused_and_left_untouched() {
     for (builder, expected) in [
         (alone("raft"), "a cluster on Raft or etcd"),
         (on_raft("alone"), "a cluster on PostgreSQL alone"),
+        // The refused node has left nothing that would keep it from joining as advised.
+        (
+            alone("alone")
+                .data_dir(dirs.path().join("alone"))
+                .cluster_id(1),
+            "greenroom raise-cluster-id",
+        ),
         (
             alone("new").data_dir(dirs.path().join("raft")),
             "data of the embedded Raft",
@@ -53,7 +60,6 @@ async fn schema_of_another_kind_of_cluster_is_refused_and_left_untouched() {
             alone("new").toml("cluster.must_exist = true"),
             "no such cluster",
         ),
-        (alone("alone").cluster_id(1), "greenroom raise-cluster-id"),
         (
             alone("alone").toml("sharding.shard_count = 9"),
             "has 8 shards",
