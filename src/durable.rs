@@ -50,3 +50,6 @@ pub use greenroom_protocols::durable::{
     Started, StepError, Subscription, Task, TaskError, TaskOutcome, TaskState, Then, Tick, Update,
     entity,
 };
+#[cfg(any(feature = "postgres", feature = "testkit"))]
+#[doc(inline)]
+pub use greenroom_protocols::durable::{Inbox, InboxCommand, InboxMessage};

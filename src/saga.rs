@@ -37,6 +37,9 @@
 //!
 //! The guide is `docs/protocols/saga.md` in the repository.
 
+#[cfg(any(feature = "postgres", feature = "testkit"))]
+#[doc(inline)]
+pub use greenroom_protocols::saga::InboxSaga;
 #[doc(inline)]
 pub use greenroom_protocols::saga::{
     Aborted, ActiveSaga, AdmissionConfig, AdmissionInfo, Choreography, FailedStep, HistoryEvent,

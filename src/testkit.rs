@@ -33,3 +33,6 @@ pub use greenroom_actor::testkit::{Link, MemoryNetwork, TestCluster, run_cluster
 pub use greenroom_cluster::testkit::{
     ClusterFault, ExternalService, Schema, ServiceError, SimulatedCluster, Simulation,
 };
+#[cfg(feature = "protocols")]
+#[doc(inline)]
+pub use greenroom_protocols::durable::{MemoryInbox, MemoryTransaction};

@@ -18,7 +18,7 @@ pub(crate) enum Projections {
     Pause(Projection),
     /// Continue a paused projection, or retry a failing one at once
     Resume(Projection),
-    /// Start again from the first event; pause the projection and clear its read model first
+    /// Start again from the first event or the stored states; pause and clear the read model first
     Rebuild(Projection),
     /// Forget a projection that no node runs, so that events are no longer kept for it
     Remove(Projection),
@@ -82,11 +82,16 @@ async fn list(client: &Client, output: &Output) -> Result<()> {
 
 fn row(status: &ProjectionStatus) -> [String; 9] {
     let shards = |count: u32| or_dash((count > 0).then(|| format!("{count}/{}", status.shards)));
+    let remaining = match status.scanning_shards {
+        0 => status.remaining.to_string(),
+        count => format!("{} (scanning {count}/{})", status.remaining, status.shards),
+    };
+
     [
         status.entity_type.clone(),
         status.name.clone(),
         status.handled.to_string(),
-        status.remaining.to_string(),
+        remaining,
         format!("{}s", status.lag_ms / 1_000),
         shards(status.paused_shards),
         shards(status.failing_shards),

@@ -84,7 +84,8 @@ impl Import {
         let summary = self.service.builder().import(&self.file, progress).await?;
 
         let title = format!("imported {}", self.file.display());
-        let next = "Start this node, and then any others. Their data directories, if any, must be empty.";
+        let next =
+            "Start this node, and then any others. Their data directories, if any, must be empty.";
         print(&summary, &title, next, output)
     }
 }

@@ -4,6 +4,8 @@ use greenroom::Failure;
 use greenroom_protocols::durable::{
     DurableConfig, DurableEntities, DurableEntity, Projection, ProjectionRef,
 };
+#[cfg(any(feature = "postgres", feature = "testkit"))]
+use greenroom_protocols::durable::{Inbox, InboxStatistics};
 
 use crate::cluster::Cluster;
 use crate::components::ClusterExt;
@@ -81,6 +83,37 @@ impl Cluster {
         Ok(self.entity_runtime().await?.entities())
     }
 
+    /// Turns the rows of `inbox` into messages, starts of sagas and signals. A cluster has one
+    /// inbox. Call this on each node that may take its rows, after starting the entities and the
+    /// sagas. One of those nodes does it at a time.
+    ///
+    /// It returns once the table and the SQL function `greenroom_send` exist.
+    ///
+    /// See `docs/protocols/sqlx.md`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError`] if the database cannot be reached, the table cannot be created, a
+    /// setting is invalid, or this node has an inbox already.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, some of the supporting actors may keep running.
+    #[cfg(any(feature = "postgres", feature = "testkit"))]
+    pub async fn inbox(&self, inbox: Inbox) -> Result<(), ClusterError> {
+        let name = InboxStatistics::ENTITY_TYPE;
+        let start = async {
+            let statistics = self.entity_runtime().await?.start_inbox(inbox).await?;
+            self.host_shards(self.services().await?.sharding, name);
+            self.registry()
+                .inspect(|inspector| inspector.statistics(name, &statistics));
+
+            Ok(())
+        };
+
+        self.registry().start("the inbox", Box::pin(start)).await
+    }
+
     /// Pauses the timers, tasks and sagas of all nodes, like `greenroom tasks pause`. That lasts
     /// across restarts. Attempts that have begun finish, and calls and messages are handled.
     ///
@@ -121,8 +154,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Returns [`ClusterError`] if this node does not host `E` or already runs the projection, `E`
-    /// has no events, or a setting is invalid.
+    /// Returns [`ClusterError`] if this node does not host `E` or already runs the projection, or a
+    /// setting is invalid.
     ///
     /// # Cancel safety
     ///

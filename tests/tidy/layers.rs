@@ -120,6 +120,7 @@ const DURABLE_LAYERS: &[&str] = &[
     "entity",
     "client",
     "projection",
+    "relay",
 ];
 
 /// The layers of `cluster/src`, lowest first.

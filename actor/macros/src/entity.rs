@@ -334,12 +334,19 @@ fn calls_trait(actor: &Actor, command: &Ident, visibility: &Visibility) -> Token
     }
 }
 
-/// Generates the event type, and `apply` for an entity that has no events.
+/// Generates the items that depend on whether the entity has events.
 fn event_items(arguments: &EntityArguments) -> TokenStream {
     match &arguments.event {
-        Some(event) => quote!(type Event = #event;),
+        Some(event) => quote! {
+            type Event = #event;
+            type ProjectedState = ::core::convert::Infallible;
+        },
         None => quote! {
             type Event = ::greenroom::durable::NoEvents;
+            type ProjectedState = Self::State;
+            fn project_state(state: Self::State) -> ::core::option::Option<Self::State> {
+                ::core::option::Option::Some(state)
+            }
             fn apply(_: &mut Self::State, event: &Self::Event) { match *event {} }
         },
     }

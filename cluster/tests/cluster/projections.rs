@@ -342,7 +342,7 @@ fn invalid_projection_is_refused_and_leaves_its_name_free() {
             }
 
             cluster.durable::<Note>(|_| Note).await.unwrap();
-            assert_error(cluster.project(idle::<Note>("a")).await, "have no events");
+            cluster.project(idle::<Note>("a")).await.unwrap();
 
             cluster.durable_client::<Blob>().await.unwrap();
             assert_error(

@@ -78,6 +78,7 @@ async fn publish<E: DurableEntity>(
             let event = serde_json::to_value(event)?;
             json!({ "key": key, "number": number, "event": event })
         }
+        Change::State(_) => return Err("this publisher needs entities with events".into()),
         Change::Deleted => json!({ "key": key, "number": number, "deleted": true }),
     };
 

@@ -19,6 +19,8 @@ mod invariant;
 mod memory;
 mod partitions;
 mod projection;
+#[cfg(any(feature = "postgres", feature = "testkit"))]
+mod relay;
 mod reshard;
 mod router;
 mod runtime;
@@ -59,6 +61,10 @@ pub use projection::ProjectionTransaction;
 pub use projection::{
     Change, FeedItem, Outbox, Projection, ProjectionAction, ProjectionRef, ProjectionStatus,
 };
+#[cfg(any(feature = "postgres", feature = "testkit"))]
+pub use relay::{Inbox, InboxCommand, InboxMessage, InboxStatistics};
+#[cfg(feature = "testkit")]
+pub use relay::{MemoryInbox, MemoryTransaction};
 #[doc(hidden)]
 pub use router::interception::InterceptedAttempt;
 pub use runtime::EntityRuntime;
@@ -84,7 +90,7 @@ pub(crate) use shard::commit::Commit;
 pub(crate) use shard::state::AwaitedWrite;
 pub(crate) use store::records::{
     Address, Body, Destination, END, EntityKeys, Position, Queued, SAGAS, ShardKey, StepOutcome,
-    StepReply, decode, encode, last_number, successor,
+    StepReply, StoredSignal, decode, encode, last_number, successor,
 };
 pub(crate) use store::task_records::{Callback, Source};
 pub(crate) use wire::{

@@ -70,7 +70,7 @@ pub(crate) trait SagaRecipient: Any + Send + Sync {
     /// Converts the result of a saga to that version, unless it is the reply of an entity.
     fn migrate_result(&self, record: Bytes) -> Result<Bytes, CodecError>;
 
-    /// Delivers the timers of the saga `id`, or the starts that entities have committed for it.
+    /// Delivers the timers of the saga `id`, or the starts and signals that are stored for it.
     fn deliver<'a>(
         &'a self,
         sender_type: &'a Arc<str>,
@@ -110,7 +110,7 @@ pub(crate) fn check_id(id: &str) -> Result<(), CodecError> {
 pub(super) fn sagas_not_started(name: &str) -> String {
     format!(
         "this node has not started the sagas {name:?}; start them on each node that hosts the \
-         entity, or correct their name"
+         entity or the inbox, or correct their name"
     )
 }
 

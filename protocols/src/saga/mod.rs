@@ -13,6 +13,8 @@ mod error;
 mod handle;
 mod hosted;
 mod idempotency_keys;
+#[cfg(any(feature = "postgres", feature = "testkit"))]
+mod inbox;
 pub(crate) mod info;
 mod input;
 #[cfg(feature = "testkit")]
@@ -39,6 +41,8 @@ pub use greenroom_protocols_core::saga::{
 pub use handle::{AnySagas, Sagas, SagasExt};
 pub(crate) use hosted::visit_sagas;
 pub(crate) use idempotency_keys::Executor;
+#[cfg(any(feature = "postgres", feature = "testkit"))]
+pub use inbox::InboxSaga;
 pub(crate) use info::SagasInfo;
 pub(crate) use input::SagaInput;
 pub use status::{ActiveSaga, FailedStep, HistoryEvent, HistoryEventKind, SagaState, WaitingStep};

@@ -9,8 +9,12 @@
 //! other writes. So projections are spread and fenced like the entities, and the retention sees
 //! them without coordination. In exactly-once mode the offset in the user's database decides, and
 //! the cursor is a copy that is never ahead of it.
+//!
+//! A new or rebuilt projection of states first *scans* the stored entities of each shard. Its
+//! cursor keeps the feed meanwhile, which has all changes that the scan may miss.
 
 pub(super) mod progress;
 mod recent;
 pub(super) mod rounds;
+pub(super) mod states;
 pub(super) mod table;

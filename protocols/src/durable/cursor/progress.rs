@@ -1,13 +1,14 @@
 //! [`Cursor`]: the progress of a projection in one shard, and the callers that wait for it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::rounds::{Part, RoundConfig};
 use crate::durable::effects::{Action, Effects};
 use crate::durable::schedule::Now;
 use crate::durable::shard::commit::Commit;
-use crate::durable::shard::feed::{Item, MAX_PAGE_SIZE};
-use crate::durable::store::records::{ShardKey, StoredCursor, encode};
+use crate::durable::shard::feed::{FeedKind, Item, MAX_PAGE_SIZE};
+use crate::durable::store::records::{ShardKey, StoredCursor};
 use crate::durable::wire::{Refusal, Response};
 use crate::host::retry_delay;
 
@@ -87,14 +88,19 @@ impl Cursor {
         self.failures
     }
 
+    /// Returns whether all that remains to do is in the feed, from its offset on.
+    pub(super) const fn is_following(&self) -> bool {
+        self.is_verified && self.stored.scanned.is_none()
+    }
+
     pub(super) const fn has_work(&self) -> bool {
-        let is_behind = self.behind_since.is_some() || !self.is_verified;
+        let is_behind = self.behind_since.is_some() || !self.is_following();
         self.is_running || self.is_delivering || (is_behind && !self.stored.is_paused)
     }
 
     /// Returns whether the items before `offset` are known to have taken effect.
     pub(crate) fn has_reached(&self, offset: u64) -> bool {
-        self.is_verified && !self.is_delivering && offset <= self.stored.offset
+        self.is_following() && !self.is_delivering && offset <= self.stored.offset
     }
 
     /// Returns the commit that stores it as the cursor of the projection `name`.
@@ -118,11 +124,11 @@ impl Cursor {
     }
 
     /// Starts again as `generation`, unless that has been done.
-    pub(crate) fn rebuild(&mut self, generation: u64) {
+    pub(crate) fn rebuild(&mut self, generation: u64, kind: FeedKind) {
         if generation > self.stored.generation {
             self.stored = StoredCursor {
                 generation,
-                ..StoredCursor::default()
+                ..StoredCursor::new(kind)
             };
         }
         self.resume();
@@ -207,12 +213,13 @@ impl Cursor {
 
     /// Moves past the handled items of `part`, in a durable feed that ends at `feed_end`.
     pub(super) fn advance(&mut self, part: &Part, feed_end: u64, now: Now) {
-        self.stored.offset = part.offset + part.handled as u64;
+        self.stored.offset = part.offset_after(part.handled);
+        self.stored.scanned = part.scanned_after(part.handled);
         self.is_verified = part.is_verified;
 
         let next = part.items.get(part.handled).or_else(|| part.items.last());
         let since = next.map(|item| item.time).or(self.behind_since);
-        let is_behind = self.stored.offset < feed_end;
+        let is_behind = self.stored.offset < feed_end || self.stored.scanned.is_some();
         self.behind_since = is_behind.then(|| since.unwrap_or(now.wall));
     }
 
@@ -271,11 +278,21 @@ impl Cursor {
     }
 }
 
+impl StoredCursor {
+    /// Returns the cursor of a projection that has handled nothing.
+    pub(super) fn new(kind: FeedKind) -> Self {
+        Self {
+            scanned: (kind == FeedKind::States).then(Arc::default),
+            ..Self::default()
+        }
+    }
+}
+
 impl Commit {
     /// Returns the commit that stores `cursor` for the projection `name`.
     pub(crate) fn of_cursor(name: &str, cursor: &StoredCursor) -> Self {
         let mut commit = Self::default();
-        commit.put(ShardKey::Cursor(name).encode(), encode(cursor));
+        commit.put(ShardKey::Cursor(name).encode(), cursor.encode());
         commit
     }
 }

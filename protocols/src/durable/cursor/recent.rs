@@ -100,6 +100,18 @@ impl RecentItems {
         page
     }
 
+    /// Returns the items of `shard` at `offsets`, as far as they are here.
+    pub(crate) fn iter(&self, shard: u32, offsets: Range<u64>) -> impl Iterator<Item = &Item> {
+        let shard = self.shards.get(&shard).into_iter();
+        shard.flat_map(move |shard| {
+            let index = |offset: u64| {
+                let index = offset.saturating_sub(shard.start) as usize;
+                index.min(shard.items.len())
+            };
+            shard.items.range(index(offsets.start)..index(offsets.end))
+        })
+    }
+
     /// Drops the items of `shard` before `offset`.
     pub(super) fn release(&mut self, shard: u32, offset: u64) {
         if let Some(shard) = self.shards.get_mut(&shard) {

@@ -43,6 +43,8 @@ pub(crate) struct Part {
     pub(crate) layout: u32,
     /// The offset of the first of `items`.
     pub(crate) offset: u64,
+    /// Set if `items` are not from the feed, but the stored entities after this key.
+    pub(crate) scanned: Option<Arc<str>>,
     /// The offsets of the durable items.
     pub(crate) feed: Range<u64>,
     pub(crate) is_verified: bool,
@@ -65,6 +67,7 @@ impl Part {
             #[cfg(feature = "postgres")]
             layout: feed.layout,
             offset: cursor.stored.offset,
+            scanned: cursor.stored.scanned.clone(),
             feed: feed.start..feed.durable,
             is_verified: cursor.is_verified,
             limit,
@@ -72,6 +75,21 @@ impl Part {
             handled: 0,
             error: None,
         }
+    }
+
+    /// Returns the offset of the cursor after the first `count` items.
+    pub(crate) const fn offset_after(&self, count: usize) -> u64 {
+        match self.scanned {
+            Some(_) => self.offset,
+            None => self.offset + count as u64,
+        }
+    }
+
+    /// Returns how far the scan of the stored entities has got after the first `count` items.
+    pub(crate) fn scanned_after(&self, count: usize) -> Option<Arc<str>> {
+        let before = self.scanned.as_ref()?;
+        let last = self.items[..count].last();
+        Some(Arc::clone(last.map_or(before, |item| &item.entity)))
     }
 }
 
@@ -128,7 +146,7 @@ impl<'a> Planner<'a> {
     /// Adds a part for `shard` if `cursor` can start one. Returns `false` if there is no room.
     pub(super) fn add(&mut self, shard: &Shard, cursor: &mut Cursor) -> bool {
         let behind = shard.feed().durable.saturating_sub(cursor.stored.offset);
-        let is_done = behind == 0 && cursor.is_verified;
+        let is_done = behind == 0 && cursor.is_following();
         if is_done || cursor.is_running || cursor.is_delivering || cursor.stored.is_paused {
             return true;
         }
@@ -158,7 +176,10 @@ impl<'a> Planner<'a> {
             self.items_left = self.config.batch_size;
         }
 
-        let wanted = cursor.page_len.min(behind.max(1) as usize);
+        let wanted = match cursor.stored.scanned {
+            Some(_) => cursor.page_len,
+            None => cursor.page_len.min(behind.max(1) as usize),
+        };
         let limit = wanted.min(self.items_left);
         self.items_left = if is_retry { 0 } else { self.items_left - limit };
 

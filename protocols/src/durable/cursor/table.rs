@@ -14,6 +14,7 @@ use crate::durable::effects::Effects;
 use crate::durable::invariant::{Violation, ensure};
 use crate::durable::schedule::Now;
 use crate::durable::shard::commit::Commit;
+use crate::durable::shard::feed::FeedKind;
 use crate::durable::shard::state::Shard;
 use crate::durable::shard::table::ShardTable;
 use crate::durable::store::records::StoredCursor;
@@ -25,6 +26,7 @@ pub(crate) struct ProjectionTable {
     /// The projections that are registered in each open shard, by name.
     cursors: BTreeMap<u32, BTreeMap<Arc<str>, Cursor>>,
     pub(crate) recent: RecentItems,
+    pub(crate) kind: FeedKind,
     jitter: SeededRng,
 }
 
@@ -45,6 +47,7 @@ impl ProjectionTable {
             running: BTreeMap::new(),
             cursors: BTreeMap::new(),
             recent: RecentItems::default(),
+            kind: FeedKind::Events,
             jitter: SeededRng::new(seed),
         }
     }
@@ -100,8 +103,13 @@ impl ProjectionTable {
 // The cursors.
 impl ProjectionTable {
     pub(crate) fn open_shard(&mut self, shard: u32, stored: Vec<(Arc<str>, StoredCursor)>) {
-        let stored = stored.into_iter();
-        let cursors = stored.map(|(name, cursor)| (name, Cursor::new(cursor)));
+        let cursors = stored.into_iter().map(|(name, mut cursor)| {
+            // An import does not know whether the entities have events.
+            if self.kind == FeedKind::Events {
+                cursor.scanned = None;
+            }
+            (name, Cursor::new(cursor))
+        });
         self.cursors.insert(shard, cursors.collect());
         self.activate(shard);
     }
@@ -154,11 +162,11 @@ impl ProjectionTable {
         self.cursors.get_mut(&shard)?.get_mut(name)
     }
 
-    /// Returns the cursor `name`, which is added at the start of the feed if it is missing.
+    /// Returns the cursor `name`, which is added at the start if it is missing.
     pub(crate) fn register(&mut self, shard: u32, name: &str) -> &mut Cursor {
         self.activate(shard);
         let cursor = self.cursors.entry(shard).or_default().entry(name.into());
-        cursor.or_insert_with(|| Cursor::new(StoredCursor::default()))
+        cursor.or_insert_with(|| Cursor::new(StoredCursor::new(self.kind)))
     }
 
     pub(crate) fn remove_cursor(&mut self, shard: u32, name: &str, effects: &mut Effects) {

@@ -172,6 +172,16 @@ pub(crate) enum Continuation {
     Remove,
 }
 
+/// Whether the backlog can take a message.
+#[cfg(any(feature = "postgres", feature = "testkit"))]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Room {
+    Available,
+    /// Messages to other recipients may still fit.
+    NoneForRecipient,
+    NoneAtAll,
+}
+
 pub(crate) struct MessageDispatcher {
     config: DurableConfig,
     partitions: Partitions,
@@ -408,6 +418,27 @@ impl MessageDispatcher {
             Some(0)
         } else {
             (total >= limit).then_some(backlog.hops)
+        }
+    }
+
+    /// Like [`blockage`](Self::blockage), for a sender that has the whole backlog to itself. It is
+    /// about to commit `uncommitted` other messages for `route`.
+    #[cfg(any(feature = "postgres", feature = "testkit"))]
+    pub(crate) fn room_of_sole_sender(&self, route: &Route, uncommitted: usize) -> Room {
+        let limit = self.config.max_backlog;
+        let backlog = &self.backlogs[self.partitions.of_recipient(&route.to)];
+        let channel = self.channels.get(route);
+        let queued = channel.map_or(0, |channel| channel.queue.len()) + uncommitted;
+        let is_parked = channel.is_some_and(|channel| channel.is_parked);
+
+        if queued >= limit.div_ceil(20) || (is_parked && backlog.parked_messages >= limit) {
+            Room::NoneForRecipient
+        } else if backlog.messages - backlog.parked_messages >= limit
+            || backlog.parked_messages >= limit.saturating_mul(PARKED_FACTOR)
+        {
+            Room::NoneAtAll
+        } else {
+            Room::Available
         }
     }
 

@@ -1,6 +1,8 @@
 //! Admission: whether a request may begin, and whether its commit is within the limits.
 
 use super::Engine;
+#[cfg(any(feature = "postgres", feature = "testkit"))]
+use crate::durable::delivery::dispatcher::Room;
 use crate::durable::schedule::Now;
 use crate::durable::shard::commit::{Commit, Committed, TaskChange};
 use crate::durable::shard::queue::Route;
@@ -81,6 +83,12 @@ impl Engine {
         };
         let limit = BacklogLimit::Normal;
         self.dispatcher.blockage(&route, limit.factor()).is_none()
+    }
+
+    /// Returns whether the inbox can add a message to `route`, after `uncommitted` others.
+    #[cfg(any(feature = "postgres", feature = "testkit"))]
+    pub(crate) fn inbox_room(&self, route: &Route, uncommitted: usize) -> Room {
+        self.dispatcher.room_of_sole_sender(route, uncommitted)
     }
 
     fn check_backlog(&self, commit: &Commit, limit: BacklogLimit) -> Result<(), Refusal> {

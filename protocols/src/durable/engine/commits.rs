@@ -24,6 +24,7 @@ impl Engine {
 
         self.remove_timers(ownership, &mut commit);
         self.stop_cancelled_tasks(now, ownership, &mut commit);
+        commit.feed_state_change(|| self.projections.cursors(ownership.shard).next().is_some());
         self.keep_recent_items(ownership, feed_end, &mut commit);
         self.latest_outcome = self.latest_outcome.max(commit.latest_outcome);
 

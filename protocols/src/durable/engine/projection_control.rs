@@ -37,7 +37,10 @@ impl Engine {
             Control::Resume => self.change_cursor(now, ownership, name, Cursor::resume),
             Control::CheckRebuild => self.check_rebuild(ownership, name, key),
             Control::Rebuild(generation) => {
-                self.change_cursor(now, ownership, name, |cursor| cursor.rebuild(generation))
+                let kind = self.feed_kind();
+                self.change_cursor(now, ownership, name, |cursor| {
+                    cursor.rebuild(generation, kind)
+                })
             }
             Control::CheckRemove => self.check_remove(name),
             Control::Remove => self.remove_cursor(now, ownership, name),
@@ -203,6 +206,7 @@ impl Engine {
         let mut commit = Commit::default();
         commit.delete(ShardKey::Cursor(name).encode());
         self.store(now, ownership, commit);
+        self.trim_states(now, ownership);
         Ok(())
     }
 }

@@ -7,15 +7,25 @@ use std::time::Duration;
 use super::Engine;
 use super::admission::BacklogLimit;
 use crate::durable::cursor::rounds::{Part, Plan, PlanRequest, RoundConfig};
+use crate::durable::cursor::states::keep_latest;
 use crate::durable::schedule::Now;
 use crate::durable::shard::commit::Commit;
-use crate::durable::shard::feed::Item;
+use crate::durable::shard::feed::{FeedKind, Item};
 use crate::durable::shard::queue::{Route, is_projection, projection_of};
 use crate::durable::shard::state::{Ownership, Shard};
 use crate::durable::store::records::StoredCursor;
 use crate::durable::wire::Refusal;
 
 impl Engine {
+    /// Sets what the projections get. It must precede the first shard.
+    pub(crate) const fn set_feed_kind(&mut self, kind: FeedKind) {
+        self.projections.kind = kind;
+    }
+
+    pub(crate) const fn feed_kind(&self) -> FeedKind {
+        self.projections.kind
+    }
+
     /// Registers a projection in all shards. `senders` has the key that sends its messages in each,
     /// if it sends any. Returns `false` if this node already runs it.
     pub(crate) fn add_projection(
@@ -69,14 +79,19 @@ impl Engine {
     /// Returns the first of the items at `offsets`, or none if they must be read from the store.
     pub(crate) fn recent_items(
         &mut self,
-        ownership: Ownership,
+        part: &Part,
         offsets: &Range<u64>,
     ) -> Result<Vec<Item>, Refusal> {
-        self.check_owned(ownership)?;
+        self.check_owned(part.ownership)?;
 
-        let items = self.projections.recent.get(ownership.shard, offsets);
+        let shard = part.ownership.shard;
+        let recent = &self.projections.recent;
+        let mut items = recent.get(shard, offsets);
         if items.is_empty() {
             self.counters.projection_reads += 1;
+        } else if self.feed_kind() == FeedKind::States {
+            let later = offsets.start + items.len() as u64..part.feed.end;
+            keep_latest(&mut items, recent.iter(shard, later));
         }
         Ok(items)
     }
@@ -111,6 +126,7 @@ impl Engine {
         if let Some(cursor) = self.projections.cursor_mut(part.ownership.shard, name) {
             cursor.on_messages_committed(stored);
         }
+        self.trim_states(now, part.ownership);
         Ok(true)
     }
 
@@ -121,6 +137,7 @@ impl Engine {
         let feed_end = self.shards.owned(ownership).ok()?.feed().durable;
         if let Some(commit) = self.projections.finish_part(now, name, part, feed_end) {
             self.store(now, ownership, commit);
+            self.trim_states(now, ownership);
         }
 
         let cursor = self.projections.cursor_mut(ownership.shard, name)?;
@@ -150,7 +167,25 @@ impl Engine {
                 cursor.unsaved = None;
                 let commit = cursor.to_commit(name);
                 self.store(now, ownership, commit);
+                self.trim_states(now, ownership);
             }
+        }
+    }
+
+    /// Deletes the changes of states that no cursor needs, after one has been stored or removed.
+    pub(super) fn trim_states(&mut self, now: Now, ownership: Ownership) {
+        if self.feed_kind() != FeedKind::States {
+            return;
+        }
+        let Ok(feed) = self.shards.feed_mut(ownership) else {
+            return;
+        };
+
+        let slowest = self.projections.slowest_offset(ownership.shard);
+        let mut commit = Commit::default();
+        feed.delete_rows(slowest.unwrap_or(u64::MAX).min(feed.rows_end), &mut commit);
+        if commit.size > 0 {
+            self.store(now, ownership, commit);
         }
     }
 

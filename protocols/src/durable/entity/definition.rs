@@ -71,6 +71,10 @@ pub trait DurableEntity: Sized + Send + 'static {
     /// The events that change the state, or [`NoEvents`] if the state is stored as a whole.
     type Event: Serialize + DeserializeOwned + Send + 'static;
 
+    /// What a projection gets in [`Change::State`](crate::durable::Change::State): the state if the
+    /// entity has no events, and otherwise a type without values.
+    type ProjectedState: Send + 'static;
+
     /// An enum with the arguments of each handler.
     type Command: Serialize + DeserializeOwned + Send + 'static;
 
@@ -156,6 +160,12 @@ pub trait DurableEntity: Sized + Send + 'static {
         reply: Stored<'_>,
     ) -> Result<Option<Vec<u8>>, CodecError> {
         reply.unsupported()
+    }
+
+    /// Returns `state`, unless the entity has events.
+    #[doc(hidden)]
+    fn project_state(_state: Self::State) -> Option<Self::ProjectedState> {
+        None
     }
 
     /// Returns the name of the variant of `command`.

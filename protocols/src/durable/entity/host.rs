@@ -85,6 +85,7 @@ impl EntityRuntime {
             }
 
             let engine = SharedEngine::new(self.node(), name, config, &task_kinds);
+            engine.update(|engine| engine.set_feed_kind(entity_type.feed_kind));
             let commands = Some(entity_type.commands);
             let registered = RegisteredType::new(&engine, entity_type.capabilities, commands);
             let host = Arc::new(EntityHost {

@@ -16,6 +16,7 @@ use crate::durable::attempt::{AttemptFuture, Task, TaskKind};
 use crate::durable::capability::Capability;
 use crate::durable::runtime::registered::CommandCodec;
 use crate::durable::sagas::sagas_not_started;
+use crate::durable::shard::feed::FeedKind;
 use crate::durable::store::task_records::Source;
 
 /// Creates the instance for the text of a key, with the default state.
@@ -34,6 +35,7 @@ pub(crate) struct EntityType {
     pub(crate) capabilities: BTreeSet<Capability>,
     /// See [`DurableEntity::KEEPS_MARKS`].
     pub(crate) keeps_marks: bool,
+    pub(crate) feed_kind: FeedKind,
 }
 
 pub(super) type Handler<'a> = BoxFuture<'a, Result<Output, Failure>>;
@@ -94,6 +96,15 @@ pub(crate) fn erase<E: DurableEntity>(
         task_kinds: E::task_kinds(),
         capabilities: capabilities(E::HANDLERS, &E::task_kinds()),
         keeps_marks: E::KEEPS_MARKS,
+        feed_kind: feed_kind::<E>(),
+    }
+}
+
+pub(crate) fn feed_kind<E: DurableEntity>() -> FeedKind {
+    if TypeId::of::<E::Event>() == TypeId::of::<NoEvents>() {
+        FeedKind::States
+    } else {
+        FeedKind::Events
     }
 }
 
@@ -149,7 +160,7 @@ impl<E: DurableEntity> AnyInstance for Instance<E> {
     }
 
     fn has_events(&self) -> bool {
-        TypeId::of::<E::Event>() != TypeId::of::<NoEvents>()
+        feed_kind::<E>() == FeedKind::Events
     }
 
     fn restore(&mut self, state: &[u8]) -> Result<ControlFlow<u32>, CodecError> {

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use greenroom::codec::{self, CodecError};
 
 /// With a request ID, it fits into a key of the store.
-const MAX_KEY_LEN: usize = 1_024;
+pub(crate) const MAX_KEY_LEN: usize = 1_024;
 
 pub(crate) fn key_text<K: Display + FromStr + PartialEq>(key: &K) -> Result<String, CodecError> {
     let text = codec::encode_key(key)?;

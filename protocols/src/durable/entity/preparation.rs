@@ -163,7 +163,7 @@ impl Activation {
 
         let has_events = self.instance.has_events();
         let has_followers = !self.followers.is_empty();
-        if has_events && entry.len() > 0 {
+        if has_events && (entry.is_deletion || !events.is_empty()) {
             commit.add_to_feed(&entry);
             if host.registered.has_projections() {
                 commit.items = copy_items(key, &entry, &events);
@@ -195,6 +195,17 @@ impl Activation {
                 prepared.revision += 1;
                 let record = snapshot_record(prepared.revision, 0, &state);
                 commit.put(keys.snapshot(), record);
+            }
+
+            if !has_events && prepared.revision > self.revision {
+                let state = (!entry.is_deletion).then_some(&state[..]);
+                commit.note_state_change(state_item(
+                    host,
+                    key,
+                    prepared.revision,
+                    entry.time,
+                    state,
+                ));
             }
 
             let is_awaited = has_followers && prepared.revision > self.revision;
@@ -374,4 +385,29 @@ fn copy_items(entity: &Arc<str>, entry: &FeedEntry<'_>, events: &[Vec<u8>]) -> V
         content,
     };
     contents.zip(entry.first..).map(item).collect()
+}
+
+/// Returns the item for a `revision` of an entity without events. Its `state`, which is `None`
+/// after a deletion, is copied only for a projection of this node.
+fn state_item(
+    host: &EntityHost,
+    key: &Arc<str>,
+    revision: u64,
+    time: u64,
+    state: Option<&[u8]>,
+) -> Item {
+    let content = if host.registered.has_projections() {
+        let state = state.map(Arc::from);
+        Content::State { revision, state }
+    } else {
+        Content::UnreadState
+    };
+
+    Item {
+        provenance: None,
+        entity: Arc::clone(key),
+        number: revision,
+        time,
+        content,
+    }
 }

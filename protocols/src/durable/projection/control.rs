@@ -23,7 +23,7 @@ use crate::durable::shard::feed::Feed;
 use crate::durable::shard::queue::PROJECTION_KEY_PREFIX;
 use crate::durable::shard::tail::feed_entries;
 use crate::durable::store::Scan;
-use crate::durable::store::records::{ShardKey, StoredCursor, decode, decode_feed_row, feed_from};
+use crate::durable::store::records::{ShardKey, StoredCursor, decode_feed_row, feed_from};
 use crate::durable::wire::{Control, ProjectionRequest, Request};
 use crate::statistics::{Sample, Statistics};
 
@@ -43,7 +43,8 @@ pub struct ProjectionRef<E> {
     entity: PhantomData<fn(E)>,
 }
 
-/// The stored progress of a projection in all shards. An item is an event or a deletion.
+/// The stored progress of a projection in all shards. An item is an event, a change of a
+/// state, or a deletion.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ProjectionStatus {
@@ -57,10 +58,14 @@ pub struct ProjectionStatus {
     pub remaining: u64,
     /// The age of the oldest of those, in milliseconds.
     pub lag_ms: u64,
-    /// The number of items that the retention has deleted, which a rebuild would lack.
+    /// The number of items that have left the feed. A rebuild lacks them only if they are events.
     pub deleted: u64,
     /// The number of shards of the entity type.
     pub shards: u32,
+    /// The number of shards in which a new or rebuilt projection of states has yet to go through
+    /// the stored entities. Those do not count as `remaining`.
+    #[serde(default)]
+    pub scanning_shards: u32,
     /// The number of shards in which the projection is paused.
     pub paused_shards: u32,
     /// The number of shards in which its last attempt failed, or one of its messages is parked.
@@ -80,8 +85,8 @@ pub enum ProjectionAction {
     /// Continues a paused projection, and retries a failing one at once. In exactly-once mode, it
     /// also reads the offsets again, which is needed after the read model has been restored.
     Resume,
-    /// Starts again from the first event. Pause the projection and clear its read model first. If
-    /// the retention has deleted events, it is refused without
+    /// Starts again from the first event, or with all stored states. Pause the projection and clear
+    /// its read model first. If the retention has deleted events, it is refused without
     /// [`start_at_oldest`](super::Projection::start_at_oldest). It waits for undelivered messages.
     Rebuild,
     /// Forgets the progress, so that the retention no longer waits for it. No node may run it. In
@@ -106,7 +111,7 @@ impl<E: DurableEntity> DurableEntities<E> {
 }
 
 impl<E: DurableEntity> ProjectionRef<E> {
-    /// Waits up to `timeout` until the projection has handled the events of all commands to the
+    /// Waits up to `timeout` until the projection has handled the changes of all commands to the
     /// entity `key` that have replied. Call it after a command to read your own write.
     ///
     /// If the entity has committed nothing since it was activated, this waits for all items that
@@ -352,7 +357,7 @@ impl EntityRuntime {
             let mut cursors = BTreeMap::new();
             for (key, value) in &records {
                 if let Ok(ShardKey::Cursor(name)) = ShardKey::decode(key) {
-                    let cursor = decode(value).map_err(CommandError::Response)?;
+                    let cursor = StoredCursor::decode(value).map_err(CommandError::Response)?;
                     cursors.insert(name.to_owned(), cursor);
                 }
             }
@@ -428,6 +433,7 @@ impl ProjectionStatus {
         self.handled += cursor.offset;
         self.remaining += shard.feed.end.saturating_sub(cursor.offset);
         self.deleted += shard.feed.start;
+        self.scanning_shards += u32::from(cursor.scanned.is_some());
         self.paused_shards += u32::from(cursor.is_paused);
         self.failing_shards += u32::from(cursor.error.is_some());
         self.error = self.error.take().or(cursor.error);

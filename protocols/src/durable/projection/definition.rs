@@ -1,6 +1,6 @@
 //! [`Projection`]: the definition of a projection, and the items that its handler gets.
 
-use std::any::TypeId;
+use std::convert::Infallible;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -17,10 +17,11 @@ use super::outbox::{Outbox, SendHandler};
 use super::postgres::{Database, ProjectionTransaction};
 use super::projector::Projector;
 use crate::durable::cursor::rounds::RoundConfig;
-use crate::durable::entity::definition::{DurableEntity, NoEvents};
+use crate::durable::entity::definition::DurableEntity;
+use crate::durable::entity::instance::feed_kind;
 use crate::durable::runtime::EntityRuntime;
 use crate::durable::schedule::system_time;
-use crate::durable::shard::feed::{Content, Item};
+use crate::durable::shard::feed::{Content, FeedKind, Item};
 use crate::durable::wire::Request;
 #[cfg(feature = "postgres")]
 use crate::postgres_client::Postgres;
@@ -37,6 +38,9 @@ pub(super) type Handler<T> =
 
 /// A handler for all events of the entity type `E`, such as one that builds a read model. See
 /// `docs/protocols/durable.md#projections` for an example and the guarantees.
+///
+/// If `E` has no events, the handler gets the latest [state](Change::State) of each entity, like a
+/// projection of durable state in Akka.
 #[must_use = "a projection does nothing until it is started"]
 pub struct Projection<E> {
     definition: Definition,
@@ -46,6 +50,7 @@ pub struct Projection<E> {
 pub(super) struct Definition {
     pub(super) name: Arc<str>,
     pub(super) mode: Mode,
+    pub(super) kind: FeedKind,
     pub(super) concurrency: usize,
     pub(super) batch_size: usize,
     pub(super) attempt_timeout: Duration,
@@ -60,25 +65,34 @@ pub(super) enum Mode {
     ExactlyOnce(Box<Database>),
 }
 
-/// An event of an entity, or its deletion.
+/// An event or a state of an entity, or its deletion.
 #[non_exhaustive]
 pub struct FeedItem<E: DurableEntity> {
     /// The key of the entity.
     pub key: E::Key,
-    /// Increases with each item of the entity, and never repeats for a key unless the store is
-    /// restored from a backup. Use it with the key to recognize a repeat.
+    /// The revision of the entity. It increases with each change, even across a deletion, unless
+    /// the store is restored from a backup. Use it with the key to recognize a repeat.
     pub number: u64,
-    /// When its command started, by the wall clock of the entity's node.
+    /// When its command started, by the wall clock of the entity's node. For a state, it can also
+    /// be the time of a change that was skipped, or the time at which a new projection has read it.
     pub time: SystemTime,
     /// What has happened.
-    pub change: Change<E::Event>,
+    pub change: Change<E::Event, E::ProjectedState>,
 }
 
-/// What has happened to an entity.
+/// What has happened to an entity. A type has either events or states, so a `match` on an owned
+/// value needs an arm for only one of the two. Through a reference, add `_ => {}`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Change<Event> {
+pub enum Change<Event, State = Infallible> {
     /// It has persisted this event, which has been migrated to the current version.
     Event(Event),
+    /// It has no events, and this is its latest state, migrated to the current version.
+    ///
+    /// Earlier states and deletions may be skipped. A projection that is behind can get the same
+    /// revision again, in any mode.
+    ///
+    /// See `docs/protocols/durable.md#projections-of-states`.
+    State(State),
     /// It was deleted. Later events belong to a new entity.
     ///
     /// See `docs/protocols/durable.md#deletion`.
@@ -87,7 +101,11 @@ pub enum Change<Event> {
 
 impl<E: DurableEntity> FeedItem<E> {
     /// Creates an item at the Unix epoch, to test a handler.
-    pub const fn new(key: E::Key, number: u64, change: Change<E::Event>) -> Self {
+    pub const fn new(
+        key: E::Key,
+        number: u64,
+        change: Change<E::Event, E::ProjectedState>,
+    ) -> Self {
         let time = SystemTime::UNIX_EPOCH;
         Self {
             key,
@@ -102,11 +120,24 @@ impl<E: DurableEntity> FeedItem<E> {
             Content::Event(event) => {
                 Change::Event(codec::decode(event, E::EVENT_VERSION, E::migrate_event)?)
             }
-            Content::Deletion | Content::Absent => Change::Deleted,
+            Content::State {
+                state: Some(state), ..
+            } => {
+                let state = codec::decode(state, E::STATE_VERSION, E::migrate_state)?;
+                let no_state = || CodecError::new("remove `event = NoEvents` from `#[entity]`");
+                Change::State(E::project_state(state).ok_or_else(no_state)?)
+            }
+            Content::Deletion | Content::State { state: None, .. } => Change::Deleted,
+            Content::UnreadState | Content::Absent => unreachable!("a handler gets no such item"),
         };
+        let number = match item.content {
+            Content::State { revision, .. } => revision,
+            _ => item.number,
+        };
+
         Ok(Self {
             time: system_time(item.time),
-            ..Self::new(codec::decode_key(&item.entity)?, item.number, change)
+            ..Self::new(codec::decode_key(&item.entity)?, number, change)
         })
     }
 }
@@ -184,15 +215,18 @@ impl<E: DurableEntity> Projection<E> {
     }
 
     fn new(name: &str, mode: Mode, concurrency: usize) -> Self {
+        let kind = feed_kind::<E>();
         let definition = Definition {
             name: name.into(),
             mode,
+            kind,
             concurrency,
             batch_size: 256,
             attempt_timeout: Duration::from_secs(30),
             backoff: Backoff::exponential(Duration::from_millis(150)..=Duration::from_secs(10))
                 .jitter(Jitter::Equal),
-            starts_at_oldest: false,
+            // Its scan of the stored states replaces the earlier items.
+            starts_at_oldest: kind == FeedKind::States,
         };
         Self {
             definition,
@@ -286,19 +320,14 @@ impl EntityRuntime {
     ///
     /// # Errors
     ///
-    /// Returns a [`SpawnError`] if this node does not host `E` or already runs the projection, `E`
-    /// has no events, or a setting is invalid.
+    /// Returns a [`SpawnError`] if this node does not host `E` or already runs the projection, or a
+    /// setting is invalid.
     pub fn project<E: DurableEntity>(
         &self,
         projection: Projection<E>,
     ) -> Result<ProjectionRef<E>, SpawnError> {
         let name = Arc::clone(&projection.definition.name);
-        let has_events = TypeId::of::<E::Event>() != TypeId::of::<NoEvents>();
-        let started = if has_events {
-            self.start_projection(E::NAME, projection.definition)
-        } else {
-            Err("the entities have no events; give them an `event` type")
-        };
+        let started = self.start_projection(E::NAME, projection.definition);
 
         started.map_err(|problem| {
             let text = format!(
@@ -360,7 +389,7 @@ impl<E: DurableEntity> fmt::Debug for Projection<E> {
     }
 }
 
-impl<E: DurableEntity<Event: fmt::Debug>> fmt::Debug for FeedItem<E> {
+impl<E: DurableEntity<Event: fmt::Debug, ProjectedState: fmt::Debug>> fmt::Debug for FeedItem<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("FeedItem")
             .field("key", &format_args!("{}", self.key))

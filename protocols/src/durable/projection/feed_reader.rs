@@ -89,6 +89,14 @@ pub(super) async fn read_contents(
     }
 
     items.truncate(len);
+
+    // They are from before the type had events.
+    for item in items
+        .iter_mut()
+        .filter(|item| item.content == Content::UnreadState)
+    {
+        item.content = Content::Absent;
+    }
     Ok(())
 }
 
@@ -97,8 +105,8 @@ fn runs_of(items: &[Item]) -> Vec<Run> {
     let mut runs = Vec::<Run>::new();
     let mut open = BTreeMap::new();
     for (index, item) in items.iter().enumerate() {
-        // A deletion has a number, but no event.
-        if item.content == Content::Deletion {
+        // These have a number, but no event.
+        if matches!(item.content, Content::Deletion | Content::UnreadState) {
             open.remove(&item.entity);
             continue;
         }

@@ -10,6 +10,7 @@ mod outbox;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod projector;
+mod state_reader;
 
 pub use control::{ProjectionAction, ProjectionRef, ProjectionStatus};
 pub use definition::{Change, FeedItem, Projection};

@@ -21,6 +21,7 @@ use crate::durable::cursor::rounds::Part;
 use crate::durable::engine::undelivered;
 use crate::durable::entity::context::{Changes, NewMessage, Outgoing};
 use crate::durable::entity::definition::DurableEntity;
+use crate::durable::entity::keys::MAX_KEY_LEN;
 use crate::durable::handle::OwnedShard;
 use crate::durable::shard::commit::Commit;
 use crate::durable::shard::feed::{Content, Item};
@@ -127,7 +128,8 @@ impl Projector {
             .as_ref()
             .map_or(0, |cursor| encode(cursor).len());
         let limit = shard.settings().max_commit_size();
-        let limit = limit.saturating_sub(CURSOR_SIZE + imported_size);
+        let key_size = part.scanned.as_ref().map_or(0, |_| MAX_KEY_LEN);
+        let limit = limit.saturating_sub(CURSOR_SIZE + imported_size + key_size);
 
         let mut commit = Commit::default();
         let mut count = 0;
@@ -148,7 +150,8 @@ impl Projector {
             let cursor = StoredCursor {
                 generation: part.generation,
                 imported: part.imported.clone(),
-                offset: part.offset + count as u64,
+                offset: part.offset_after(count),
+                scanned: part.scanned_after(count),
                 ..StoredCursor::default()
             };
             let now = self.engine.now();

@@ -25,13 +25,15 @@ use super::definition::{Definition, Handler};
 use super::feed_reader::read_feed;
 use super::projector::Projector;
 use crate::durable::cursor::rounds::Part;
-use crate::durable::handle::OwnedShard;
-use crate::durable::shard::feed::Content;
+use crate::durable::shard::feed::{Content, FeedKind};
 use crate::durable::store::provenance::{Origin, feed_id};
 use crate::durable::wire::Refusal;
 use crate::postgres_client::{Postgres, PostgresError, PostgresPool, PostgresTransaction};
 
 const LOCK_TIMEOUT: &str = "10s";
+
+/// Takes the place of the checksum if the last item was a scanned state, and so not in the feed.
+const SCAN_CHECKSUM: u64 = 1;
 
 const SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_projection_offsets (
@@ -107,6 +109,11 @@ impl Checkpoint {
         } else {
             self.offset
         }
+    }
+
+    /// Returns whether the database has any item of the generation of `part`.
+    const fn has_items_of(self, part: &Part) -> bool {
+        self.generation == part.generation && self.checksum != 0
     }
 
     fn is_start_of(self, part: &Part, definition: &Definition) -> bool {
@@ -202,8 +209,7 @@ impl Database {
             let resumed = if part.is_verified {
                 Ok(())
             } else {
-                let checkpoint = Checkpoint::of(part, &stored);
-                resume(&projector.shard_of(part), part, checkpoint).await
+                resume(projector, part, Checkpoint::of(part, &stored)).await
             };
             part.error = match resumed {
                 Ok(()) => projector.load_part(part).await.err(),
@@ -242,8 +248,11 @@ impl Database {
                 reached.push(Checkpoint {
                     shard: part.feed_id(),
                     generation: part.generation,
-                    offset: part.offset + part.handled as u64,
-                    checksum: last.checksum(),
+                    offset: part.offset_after(part.handled),
+                    checksum: part
+                        .scanned
+                        .as_ref()
+                        .map_or_else(|| last.checksum(), |_| SCAN_CHECKSUM),
                 });
             }
         }
@@ -323,15 +332,25 @@ impl Database {
 
 /// Sets the offset of `part` to the one in the database, provided that it belongs to this feed.
 async fn resume(
-    shard: &OwnedShard,
+    projector: &Projector,
     part: &mut Part,
     checkpoint: Checkpoint,
 ) -> Result<(), Refusal> {
+    let shard = &projector.shard_of(part);
     shard.check_lease()?;
+
+    if projector.definition.kind == FeedKind::States {
+        if !checkpoint.has_items_of(part) {
+            // The database may have been restored to a time before the scan.
+            part.scanned = Some(Arc::default());
+        } else if checkpoint.offset < part.feed.start {
+            return Err(projector.missed_items(part));
+        }
+    }
 
     let offset = checkpoint.offset_in(part);
     let mut is_valid = checkpoint.generation <= part.generation && offset <= part.feed.end;
-    if is_valid && offset > part.feed.start {
+    if is_valid && offset > part.feed.start && checkpoint.checksum != SCAN_CHECKSUM {
         let last = read_feed(shard, offset - 1..offset).await?;
         is_valid = last
             .iter()

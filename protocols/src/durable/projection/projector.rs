@@ -16,10 +16,11 @@ use tokio::time::timeout;
 
 use super::definition::{Definition, Handler, Mode};
 use super::feed_reader::{read_contents, read_feed};
+use super::state_reader::{read_states, scan_states};
 use crate::durable::cursor::rounds::{Part, Plan, PlanRequest};
 use crate::durable::effects::Wakeup;
 use crate::durable::handle::{OwnedShard, SharedEngine};
-use crate::durable::shard::feed::{Content, Item};
+use crate::durable::shard::feed::{Content, FeedKind, Item};
 use crate::durable::wire::Refusal;
 use crate::durable::workers::waiting::{Woken, next_event};
 
@@ -124,11 +125,15 @@ impl Projector {
             part.offset = part.feed.start;
         }
         if part.offset < part.feed.start {
-            return Err(Refusal::failed(format_args!(
-                "the retention has deleted the first {} items, but only {} have been handled; to \
-                 go without them, use `start_at_oldest` and rebuild the projection",
-                part.feed.start, part.offset
-            )));
+            return Err(self.missed_items(part));
+        }
+
+        if let Some(after) = &part.scanned {
+            part.items = Box::pin(scan_states(&shard, after, part.limit)).await?;
+            if !part.items.is_empty() {
+                return Ok(());
+            }
+            part.scanned = None;
         }
 
         let offsets = part.offset..part.feed.end.min(part.offset + part.limit as u64);
@@ -138,13 +143,18 @@ impl Projector {
 
         part.items = self
             .engine
-            .update(|engine| engine.recent_items(part.ownership, &offsets))?;
+            .update(|engine| engine.recent_items(part, &offsets))?;
         if !part.items.is_empty() {
             return Ok(());
         }
 
         // Boxed, so that the future of a round is small.
         let mut items = Box::pin(read_feed(&shard, offsets)).await?;
+        if self.definition.kind == FeedKind::States {
+            Box::pin(read_states(&shard, &mut items)).await?;
+            part.items = items;
+            return Ok(());
+        }
         Box::pin(read_contents(&shard, &mut items)).await?;
 
         // An import keeps the items that the projection had handled before it.
@@ -157,6 +167,21 @@ impl Projector {
         }
         part.items = items;
         Ok(())
+    }
+
+    /// Returns why `part` cannot continue before the start of its feed.
+    pub(super) fn missed_items(&self, part: &Part) -> Refusal {
+        match self.definition.kind {
+            FeedKind::Events => Refusal::failed(format_args!(
+                "the retention has deleted the first {} items, but only {} have been handled; to \
+                 go without them, use `start_at_oldest` and rebuild the projection",
+                part.feed.start, part.offset
+            )),
+            FeedKind::States => Refusal::failed(
+                "the read model has lost changes that it had handled, for example in a restore; \
+                 clear it, and rebuild the projection",
+            ),
+        }
     }
 
     /// Passes the items of `part` to `handler`, until one fails or the projection must stop.

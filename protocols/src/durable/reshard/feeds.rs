@@ -195,7 +195,7 @@ impl Feeds {
             let is_deletion = entry.is_deletion && old.next == end;
             let part = FeedEntry {
                 first: entry.first + (start - offset),
-                events: len - u64::from(is_deletion),
+                events: entry.events.min(len - u64::from(is_deletion)),
                 is_deletion,
                 provenance: &encoded,
                 ..entry
@@ -246,7 +246,7 @@ impl Feeds {
                     senders: self.senders(shard, name),
                     message_generation: self.generation,
                 }));
-                emit(shard, &ShardKey::Cursor(name).encode(), &encode(&cursor))?;
+                emit(shard, &ShardKey::Cursor(name).encode(), &cursor.encode())?;
             }
         }
         Ok(())
@@ -307,7 +307,13 @@ impl NewShard {
         };
 
         for old in predecessors {
-            let stored = old.cursors.get(name).cloned().unwrap_or_default();
+            let stored = old.cursors.get(name);
+            // The keys of several shards are mixed, so an unfinished scan of states starts again.
+            if stored.is_none_or(|stored| stored.scanned.is_some()) {
+                cursor.scanned = Some(Arc::default());
+            }
+
+            let stored = stored.cloned().unwrap_or_default();
             cursor.is_paused |= stored.is_paused;
             cursor.error = cursor.error.or(stored.error);
 

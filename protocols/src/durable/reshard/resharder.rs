@@ -12,7 +12,7 @@ use crate::durable::schedule::MAX_MILLIS;
 use crate::durable::shard::queue::projection_of;
 use crate::durable::store::record_kind::RecordKind;
 use crate::durable::store::records::{
-    MessageId, Position, Queued, ShardKey, StoredParked, TailEntry, decode, encode,
+    MessageId, Position, Queued, ShardKey, StoredCursor, StoredParked, TailEntry, decode, encode,
 };
 
 /// One of the [`passes`](crate::durable::store::record_kind::passes).
@@ -80,7 +80,8 @@ impl Resharder {
             RecordKind::Shard(ShardKey::Tail) => old.tail = value.to_vec(),
             RecordKind::Shard(ShardKey::Head) => old.head = decode(value)?,
             RecordKind::Shard(ShardKey::Cursor(name)) => {
-                old.cursors.insert(name.to_owned(), decode(value)?);
+                old.cursors
+                    .insert(name.to_owned(), StoredCursor::decode(value)?);
             }
             // Only the stopped nodes could resend these calls. Request IDs are with the entities.
             RecordKind::Shard(ShardKey::Replies(_)) => {}

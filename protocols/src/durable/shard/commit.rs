@@ -4,10 +4,11 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::feed::Item;
+use super::feed::{Content, Item};
 use super::queue::{Pending, Route, dispatchable};
 use crate::durable::store::records::{
-    Address, CallId, FeedEntry, Position, Queued, ShardKey, TailEntry, Trim, encode, encode_into,
+    Address, CallId, FeedEntry, Position, Queued, ShardKey, StoredSignal, TailEntry, Trim, encode,
+    encode_into,
 };
 use crate::durable::store::task_records::{StoredTask, TaskSummary};
 
@@ -16,6 +17,9 @@ const CHANGE_OVERHEAD: usize = 16;
 
 /// The bytes that the entry of a [`Trim`] takes, besides the key of its entity.
 const TRIM_SIZE: usize = 96;
+
+/// The most bytes that the entry for a changed state takes, besides the key of its entity.
+const STATE_ENTRY_SIZE: usize = 32;
 
 /// The size of a reply above which it gets a record, because it would fill the tail.
 const MAX_APPENDED_REPLY: usize = 512;
@@ -85,6 +89,8 @@ pub(crate) struct Commit {
     pub(crate) feed_len: u64,
     /// Copies of those items, if this node runs a projection.
     pub(crate) items: Vec<Item>,
+    /// It joins the feed only if the shard has a cursor, which the engine knows.
+    pub(crate) state_change: Option<Item>,
     /// It is enqueued once the commit has its place in the feed.
     pub(crate) trim: Option<Trim>,
     /// The latest due time of the outcomes that it enqueues, or 0.
@@ -114,8 +120,9 @@ impl Commit {
         entry: Queued,
     ) -> Position {
         self.enqueue(position, encode(&entry));
-        if let Queued::Message { to, .. } = &entry
+        if let Queued::Message { to, body, .. } = &entry
             && let Some(mark) = to.start_mark(position)
+            && StoredSignal::decode(&body.payload).is_none()
         {
             self.put(mark, Vec::new());
         }
@@ -175,6 +182,32 @@ impl Commit {
     pub(crate) fn add_to_feed(&mut self, entry: &FeedEntry<'_>) {
         self.add_to_tail(&TailEntry::Feed(*entry));
         self.feed_len += entry.len();
+    }
+
+    /// Notes a new revision of a state, and reserves room for its entry in the feed.
+    pub(crate) fn note_state_change(&mut self, change: Item) {
+        self.size += STATE_ENTRY_SIZE + change.entity.len();
+        self.state_change = Some(change);
+    }
+
+    /// Adds the noted change of a state to the feed, if a projection follows that.
+    pub(crate) fn feed_state_change(&mut self, is_followed: impl FnOnce() -> bool) {
+        let Some(change) = self.state_change.take() else {
+            return;
+        };
+        self.size -= STATE_ENTRY_SIZE + change.entity.len();
+        if !is_followed() {
+            return;
+        }
+
+        self.add_to_feed(&FeedEntry::of_state(
+            &change.entity,
+            change.number,
+            change.time,
+        ));
+        if change.content != Content::UnreadState {
+            self.items.push(change);
+        }
     }
 
     /// Stores `reply` for as long as its call can be resent, which is `remaining` milliseconds.

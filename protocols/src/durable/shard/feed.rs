@@ -6,6 +6,9 @@
 //! just a count, without gaps, and depends on no transaction ID or clock of the store. Each commit
 //! has an entry that points to its events, which are stored only once, with their entities. The
 //! latest entries are in the shard's [tail](super::tail), and the others in rows.
+//!
+//! For entities without events, an entry only says that a state has changed. A shard writes those
+//! while it has a cursor, and deletes their rows as soon as all cursors have passed them.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,6 +21,13 @@ use crate::durable::wire::Refusal;
 
 /// The size of the events at which a page of the feed ends.
 pub(crate) const MAX_PAGE_SIZE: usize = 1 << 20;
+
+/// What the projections of an entity type get.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FeedKind {
+    Events,
+    States,
+}
 
 /// The offsets of a shard's feed.
 #[derive(Debug, Default)]
@@ -41,7 +51,7 @@ pub(crate) struct Feed {
     pub(crate) layout: u32,
 }
 
-/// An event or a deletion.
+/// An event, a change of a state, or a deletion.
 #[derive(Debug, Clone)]
 pub(crate) struct Item {
     pub(crate) entity: Arc<str>,
@@ -56,6 +66,14 @@ pub(crate) struct Item {
 pub(crate) enum Content {
     Event(Arc<[u8]>),
     Deletion,
+    /// The latest state of an entity without events, which is `None` if it has been deleted. Its
+    /// `revision` can be above the number of the item.
+    State {
+        revision: u64,
+        state: Option<Arc<[u8]>>,
+    },
+    /// A state that has not been read.
+    UnreadState,
     /// An event that has not been read or was deleted with its entity, or an item to skip.
     Absent,
 }
@@ -64,7 +82,8 @@ impl Item {
     pub(crate) fn size(&self) -> usize {
         match &self.content {
             Content::Event(event) => event.len(),
-            Content::Deletion | Content::Absent => 0,
+            Content::State { state, .. } => state.as_ref().map_or(0, |state| state.len()),
+            Content::Deletion | Content::UnreadState | Content::Absent => 0,
         }
     }
 
@@ -171,7 +190,9 @@ pub(crate) fn items_at<'a>(
             entity: Arc::clone(&entity),
             number: entry.first + index,
             time: entry.time,
-            content: if index < entry.events {
+            content: if entry.is_of_state() {
+                Content::UnreadState
+            } else if index < entry.events {
                 Content::Absent
             } else {
                 Content::Deletion

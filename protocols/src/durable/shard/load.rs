@@ -99,7 +99,11 @@ impl ShardLoad {
         match ShardKey::decode(key)? {
             ShardKey::Tail => self.tail = value.to_vec(),
             ShardKey::Head => {}
-            ShardKey::Cursor(name) => loaded.cursors.push((name.into(), decode(value)?)),
+            ShardKey::Cursor(name) => {
+                loaded
+                    .cursors
+                    .push((name.into(), StoredCursor::decode(value)?));
+            }
             ShardKey::Replies(number) => {
                 let calls = remember_replies(&mut loaded.shard, number, value, uptime)?;
                 loaded.shard.tail.load_record(number, calls);

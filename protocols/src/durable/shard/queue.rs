@@ -7,6 +7,10 @@ use crate::durable::store::records::{Address, Body, Position, Queued};
 /// The start of the reserved keys that stand for projections.
 pub(crate) const PROJECTION_KEY_PREFIX: &str = "greenroom.projection.";
 
+/// The type and the key of the entity that sends the messages of the inbox.
+#[cfg(any(feature = "postgres", feature = "testkit"))]
+pub(crate) const INBOX_SENDER: &str = "greenroom.inbox";
+
 /// The identity of a channel, which has the messages from one sender to one recipient, or one
 /// timer.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

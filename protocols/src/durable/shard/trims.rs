@@ -92,13 +92,21 @@ impl CommitContext<'_> {
     }
 }
 
+impl Feed {
+    /// Adds the deletion of the rows that end at `offset` or before to `commit`.
+    pub(crate) fn delete_rows(&mut self, offset: u64, commit: &mut Commit) {
+        if self.start < offset {
+            commit.delete_range(feed_row(self.start)..feed_row(offset + 1));
+            self.start = offset;
+        }
+    }
+}
+
 /// Deletes up to [`TRIM_STEP`] items and events of `trim`.
 fn delete_step(commit: &mut Commit, feed: &mut Feed, trim: &mut Trim) {
     // The feed goes first, so that it never points to an event that the retention has deleted.
-    if !trim.is_deletion && feed.start < trim.offset {
-        let start = trim.offset.min(feed.start + TRIM_STEP);
-        commit.delete_range(feed_row(feed.start)..feed_row(start + 1));
-        feed.start = start;
+    if !trim.is_deletion {
+        feed.delete_rows(trim.offset.min(feed.start + TRIM_STEP), commit);
     }
 
     let may_delete_events = trim.is_deletion || feed.start >= trim.offset;

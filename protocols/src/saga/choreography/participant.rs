@@ -279,6 +279,7 @@ impl DurableEntity for Participant {
     type Key = String;
     type State = View;
     type Event = NoEvents;
+    type ProjectedState = std::convert::Infallible;
     type Command = ParticipantCommand;
 
     fn apply(_: &mut View, _: &NoEvents) {}

@@ -24,7 +24,7 @@ use super::wire::{Action, Order};
 use crate::durable::sagas::{PARTITIONS, SagaRecipient, key_of, partition_of};
 use crate::durable::{
     AwaitedWrite, Body, DurableConfig, EntityRuntime, Messages, OwnedShard, Position, RETRY_DELAYS,
-    Receipt, Refusal, RegisteredType, SharedEngine, not_owned,
+    Receipt, Refusal, RegisteredType, SharedEngine, StoredSignal, not_owned,
 };
 use crate::host::Retry;
 use crate::saga::SagasInfo;
@@ -34,8 +34,8 @@ use crate::saga::{AnyDefinition, SagaError, SagaInput};
 /// mailbox.
 const QUEUE_LEN: usize = 256;
 
-/// The time after which the timer of a saga is delivered again.
-const WAKE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time after which the timer of a saga or a stored signal is delivered again.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 type StartFuture = BoxFuture<'static, Result<(), SagaError>>;
 type StartFn = dyn Fn(String, Action) -> StartFuture + Send + Sync;
@@ -214,6 +214,8 @@ impl SagaHost {
                 let body = &message.body;
                 let result = if position.is_timer() {
                     self.wake(id, position).await
+                } else if let Some(signal) = StoredSignal::decode(&body.payload) {
+                    self.signal(id, signal).await
                 } else {
                     let start = Action::for_entity(sender_type, &sender, &message);
                     self.start_for_entity(id, body, start).await
@@ -229,7 +231,12 @@ impl SagaHost {
                     Err(
                         error @ (SagaError::Input(_)
                         | SagaError::DuplicateId
-                        | SagaError::Suspended { .. }),
+                        | SagaError::Suspended { .. }
+                        | SagaError::NotFound(_)
+                        | SagaError::Finished
+                        | SagaError::SignalTimedOut
+                        | SagaError::SignalConflict
+                        | SagaError::UnknownStep { .. }),
                     ) if !position.is_timer() => {
                         receipt.refusal = Some(Refusal::failed(error));
                         break;
@@ -265,9 +272,24 @@ impl SagaHost {
         (self.start)(id.to_owned(), start).instrument(span).await
     }
 
+    async fn signal(
+        &self,
+        id: &str,
+        signal: Result<StoredSignal, CodecError>,
+    ) -> Result<(), SagaError> {
+        let StoredSignal { name, value } = signal.map_err(SagaError::Input)?;
+        let signal = Action::Signal(name, value);
+        let sent = self
+            .client
+            .ask(partition_of(id), id, signal, DELIVERY_TIMEOUT);
+        sent.await.map(drop)
+    }
+
     async fn wake(&self, id: &str, timer: Position) -> Result<(), SagaError> {
         let wake = Action::Wake(timer);
-        let woken = self.client.ask(partition_of(id), id, wake, WAKE_TIMEOUT);
+        let woken = self
+            .client
+            .ask(partition_of(id), id, wake, DELIVERY_TIMEOUT);
         woken.await.map(drop)
     }
 

@@ -271,6 +271,7 @@ async fn alert_rules_and_docs_match_the_metrics_of_a_real_node() {
             "disk_",
             "entity_",
             "global_rate_limit",
+            "inbox_",
             "log_proxy",
             "node_",
             "paxos",

@@ -61,6 +61,11 @@ impl EntityKeys<'_> {
         ]
     }
 
+    #[cfg(any(feature = "postgres", feature = "testkit"))]
+    pub(crate) fn taken_rows(self) -> Vec<u8> {
+        self.key(super::TAKEN_ROWS, &[])
+    }
+
     pub(crate) fn skip(self) -> Vec<u8> {
         self.key(SKIP, &[])
     }

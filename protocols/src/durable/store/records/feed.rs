@@ -9,6 +9,8 @@ use super::codec::{corrupt, last_number, successor};
 use super::{FEED, KEYS};
 
 /// Consecutive items of one entity in the feed. The events themselves are stored with the entity.
+///
+/// Without events and without a deletion, it is one item which says that a state has changed.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct FeedEntry<'a> {
     pub(crate) entity: &'a str,
@@ -25,9 +27,25 @@ pub(crate) struct FeedEntry<'a> {
     pub(crate) provenance: &'a [u8],
 }
 
-impl FeedEntry<'_> {
+impl<'a> FeedEntry<'a> {
+    /// Returns the entry for a new `revision` of an entity without events, even for its deletion.
+    pub(crate) const fn of_state(entity: &'a str, revision: u64, time: u64) -> Self {
+        Self {
+            entity,
+            first: revision,
+            events: 0,
+            is_deletion: false,
+            time,
+            provenance: &[],
+        }
+    }
+
+    pub(crate) const fn is_of_state(&self) -> bool {
+        self.events == 0 && !self.is_deletion
+    }
+
     pub(crate) fn len(&self) -> u64 {
-        self.events + u64::from(self.is_deletion)
+        self.events + u64::from(self.is_deletion || self.is_of_state())
     }
 }
 

@@ -19,6 +19,7 @@
 //! | `ENTITIES`, entity, `REQUEST`, request ID | [`StoredRequest`] |
 //! | `ENTITIES`, entity, `PART`, revision, index | a part of a large snapshot |
 //! | `ENTITIES`, partition, `UNFINISHED`, saga | nothing; the saga has not finished |
+//! | `ENTITIES`, the sender of the inbox, `TAKEN_ROWS` | the IDs of the rows that it took last |
 //! | `FEED`, offset after the last entry | the [`FeedEntry`]s of one tail |
 //! | `KEYS`, entity | nothing; the entity has a state |
 //! | `SAGAS`, ... | the records of [sagas](crate::saga) |
@@ -48,7 +49,8 @@ pub(crate) use inbox::{Inbox, StepOutcome, StepReply};
 pub(crate) use key_seed::KeySeed;
 pub(crate) use position::{MessageId, Position};
 pub(crate) use queue::{
-    Address, Body, Destination, Queued, StoredParked, StoredRetry, Timer, Trim, saga_starts,
+    Address, Body, Destination, Queued, StoredParked, StoredRetry, StoredSignal, Timer, Trim,
+    saga_starts,
 };
 pub(crate) use shard::{CallId, ShardKey, StoredCursor, StoredHead, TailEntry};
 
@@ -86,6 +88,8 @@ const REQUEST: u8 = 6;
 const PART: u8 = 7;
 const UNFINISHED: u8 = 8;
 const ENDED: u8 = 9;
+#[cfg(any(feature = "postgres", feature = "testkit"))]
+const TAKEN_ROWS: u8 = 10;
 
 /// The byte that ends a text in a key.
 pub(crate) const END: u8 = 0xff;

@@ -5,10 +5,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use greenroom::codec::CodecError;
 use greenroom::trace::TraceParent;
 use serde::{Deserialize, Serialize};
 
-use super::codec::digest;
+use super::codec::{decode, digest};
 use super::key_seed::KeySeed;
 use super::position::Position;
 use super::{END, STARTS, encode};
@@ -104,7 +105,7 @@ pub(crate) fn saga_starts(name: &str, id: &str) -> Range<Vec<u8>> {
 /// The content of a message or a timer. The short names keep it small on the wire.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Body {
-    /// The encoded command, or the input of a saga.
+    /// The encoded command, the input of a saga, or a [`StoredSignal`].
     #[serde(rename = "p")]
     pub(crate) payload: Bytes,
     #[serde(rename = "t")]
@@ -152,6 +153,28 @@ impl Body {
     /// Returns whether this stands for a discarded message, which has no command.
     pub(crate) const fn is_discarded(&self) -> bool {
         self.payload.is_empty()
+    }
+}
+
+/// The payload of a message that signals a saga, instead of starting it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct StoredSignal {
+    pub(crate) name: String,
+    pub(crate) value: Bytes,
+}
+
+impl StoredSignal {
+    /// The first byte, which no input of a saga starts with.
+    const TAG: u8 = 0;
+
+    #[cfg(any(feature = "postgres", feature = "testkit"))]
+    pub(crate) fn encode(&self) -> Bytes {
+        encode(&(Self::TAG, self)).into()
+    }
+
+    /// Returns `None` if `payload` is the input of a saga.
+    pub(crate) fn decode(payload: &[u8]) -> Option<Result<Self, CodecError>> {
+        payload.strip_prefix(&[Self::TAG]).map(decode)
     }
 }
 

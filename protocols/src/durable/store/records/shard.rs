@@ -6,10 +6,10 @@ use std::sync::Arc;
 use greenroom::codec::CodecError;
 use serde::{Deserialize, Serialize};
 
-use super::codec::{corrupt, decode_text, last_number};
+use super::codec::{corrupt, decode, decode_text, encode_into, last_number};
 use super::feed::FeedEntry;
 use super::position::Position;
-use super::{END, ENTITIES, HEAD, PARKED, QUEUE, REPLIES};
+use super::{END, ENTITIES, HEAD, PARKED, QUEUE, REPLIES, encode};
 use crate::durable::store::TAIL;
 use crate::durable::store::provenance::ImportedCursor;
 
@@ -97,6 +97,29 @@ pub(crate) struct StoredCursor {
     pub(crate) error: Option<String>,
     /// Set if the progress began with another number of shards. A rebuild clears it.
     pub(crate) imported: Option<Arc<ImportedCursor>>,
+    /// Set while a projection of states goes through the stored entities. It is the last key that
+    /// has been handled, which is empty at first. If set, it follows the other fields in the record.
+    #[serde(skip)]
+    pub(crate) scanned: Option<Arc<str>>,
+}
+
+impl StoredCursor {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut record = encode(self);
+        if let Some(key) = &self.scanned {
+            encode_into(key, &mut record);
+        }
+        record
+    }
+
+    pub(crate) fn decode(record: &[u8]) -> Result<Self, CodecError> {
+        let (mut cursor, rest): (Self, _) = postcard::take_from_bytes(record)
+            .map_err(|error| CodecError::new(format!("a stored cursor is corrupt: {error}")))?;
+        if !rest.is_empty() {
+            cursor.scanned = Some(decode(rest)?);
+        }
+        Ok(cursor)
+    }
 }
 
 /// A small part of a commit that gets no record of its own. See

@@ -1,0 +1,92 @@
+//! [`InboxSaga`]: the start of a saga or a signal, as a row of the inbox.
+
+use std::borrow::Borrow;
+use std::fmt;
+use std::marker::PhantomData;
+
+use greenroom::codec::{self, CodecError};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::definition::SagaSignal;
+use crate::durable::{Address, Destination, InboxMessage, SagaName, StoredSignal};
+
+/// An [`InboxMessage`] for a saga with the input `I` that lacks only its content.
+#[must_use = "call `start` or `signal` to get the message"]
+pub struct InboxSaga<I> {
+    to: Address,
+    version: u32,
+    input: PhantomData<fn(I)>,
+}
+
+impl InboxMessage {
+    /// Begins a message for the saga `id` among the sagas `name`.
+    ///
+    /// ```
+    /// use greenroom::durable::InboxMessage;
+    /// use greenroom::saga::{SagaName, SagaSignal};
+    ///
+    /// const ORDERS: SagaName<u64> = SagaName::new("orders");
+    /// const APPROVED: SagaSignal<bool> = SagaSignal::new("approved");
+    ///
+    /// let start = InboxMessage::saga(ORDERS, "order-7").start(&1_500)?;
+    /// let approval = InboxMessage::saga(ORDERS, "order-7").signal(APPROVED, &true)?;
+    /// # Ok::<_, greenroom::Failure>(())
+    /// ```
+    pub fn saga<I, O>(name: impl Borrow<SagaName<I, O>>, id: &str) -> InboxSaga<I> {
+        InboxSaga {
+            to: Address {
+                destination: Destination::Sagas(name.borrow().as_str().into()),
+                key: id.into(),
+            },
+            version: 1,
+            input: PhantomData,
+        }
+    }
+}
+
+impl<I: Serialize + DeserializeOwned> InboxSaga<I> {
+    /// Sets the schema version of the input and the signals, which is the
+    /// [version](super::SagaDefinitionBuilder::version) of the definition. Default: 1.
+    pub const fn version(mut self, version: u32) -> Self {
+        self.version = version;
+        self
+    }
+
+    /// Returns the message that starts the saga. It is ignored if the saga exists with the same
+    /// `input`, and parked if it has another.
+    ///
+    /// # Errors
+    ///
+    /// Fails unless the ID has 1 to 1,024 bytes, and the message can be encoded in 437,500.
+    pub fn start(self, input: &I) -> Result<InboxMessage, CodecError> {
+        let input = codec::encode(self.version, input);
+        let input = input.map_err(|error| error.in_record("the input of a saga"))?;
+        InboxMessage::new(&self.to, input.into())
+    }
+
+    /// Returns the message that sends `signal` to the saga. It is parked wherever
+    /// [`Sagas::signal`](super::Sagas::signal) would refuse it, for example after its timeout.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`start`](Self::start).
+    pub fn signal<T: Serialize + DeserializeOwned>(
+        self,
+        signal: SagaSignal<T>,
+        value: &T,
+    ) -> Result<InboxMessage, CodecError> {
+        let value = codec::encode(self.version, value);
+        let signal = StoredSignal {
+            name: signal.stored_name.to_owned(),
+            value: value.map_err(|error| error.in_record("a signal"))?.into(),
+        };
+        InboxMessage::new(&self.to, signal.encode())
+    }
+}
+
+impl<I> fmt::Debug for InboxSaga<I> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "InboxSaga({})", self.to)
+    }
+}
