@@ -16,9 +16,13 @@ use greenroom::testkit::{self, for_seeds};
 use greenroom::unstable::backup::transfer::{Export, Import};
 use greenroom::unstable::cluster::{ClusterBuilderExt, ClusterExt};
 use greenroom::unstable::journal::{MemoryDisk, MemoryStorage};
+use greenroom_support::wait::eventually;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
+
+use crate::ledger::{Note, NoteCalls as _, ms};
+use crate::state_projections::{Log, Values};
 
 const KEYS: u64 = 8;
 const MOVES: u8 = 3;
@@ -443,5 +447,49 @@ fn work_continues_exactly_once_with_other_shard_counts() {
             u64::from(MOVES) * JOBS_PER_RUN,
             "a task must keep its idempotency key"
         );
+    });
+}
+
+#[test]
+fn scan_of_states_misses_nothing_if_the_shard_count_changes_meanwhile() {
+    let log = Log::default();
+    let mut expected = Values::from_iter((0..120).map(|key| (key, 1)));
+    let mut stored = Stored {
+        disk: MemoryDisk::default(),
+        cluster_id: 0,
+        shard_count: 4,
+        time: UNIX_EPOCH + LONG,
+        retention: None,
+    };
+
+    testkit::run(0, async |_| {
+        let cluster = stored.start(&World::default(), 0).await.cluster;
+        let notes = cluster.durable::<Note>(|_| Note).await.unwrap();
+        for key in expected.keys() {
+            notes.get(key).jot(1, 0).timeout(LONG).await.unwrap();
+        }
+
+        let table = cluster.project(log.projection(ms(200)).batch_size(4));
+        let table = table.await.unwrap();
+        eventually("the scan is under way", async || log.values().len() >= 40).await;
+
+        // The scan has passed it, so only the feed has its deletion.
+        let (passed, _) = log.values().pop_first().unwrap();
+        notes.get(&passed).tear().timeout(LONG).await.unwrap();
+        expected.remove(&passed);
+        assert!(table.status().await.unwrap().unwrap().scanning_shards > 0);
+
+        stored.time = cluster.system().wall_time();
+        stored.reshard(3);
+    });
+
+    testkit::run(1, async |_| {
+        let cluster = stored.start(&World::default(), 0).await.cluster;
+        cluster.durable::<Note>(|_| Note).await.unwrap();
+        let table = cluster.project(log.projection(ms(1))).await.unwrap();
+        for key in 0..120 {
+            table.wait_for(&key, LONG).await.unwrap();
+        }
+        assert_eq!(log.values(), expected);
     });
 }

@@ -17,6 +17,8 @@ mod etcd;
 #[cfg(unix)]
 mod etcd_logs;
 #[cfg(unix)]
+mod inbox;
+#[cfg(unix)]
 mod lease;
 #[cfg(unix)]
 mod lost_writes;

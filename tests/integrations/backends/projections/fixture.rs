@@ -64,12 +64,12 @@ impl Drop for Node {
     }
 }
 
-pub(super) fn server() -> Server {
+pub(crate) fn server() -> Server {
     let options = "-c fsync=off -c max_prepared_transactions=4";
     Server::start_with_options(options).expect("PostgreSQL is installed")
 }
 
-pub(super) async fn connect(url: &str) -> Client {
+pub(crate) async fn connect(url: &str) -> Client {
     let connected = tokio_postgres::connect(url, NoTls).await;
     let (client, connection) = connected.expect("a connection");
     tokio::spawn(connection);

@@ -2,7 +2,7 @@
 
 mod failures;
 mod feed;
-mod fixture;
+pub(crate) mod fixture;
 mod pooler;
 mod read_model;
 mod restores;

@@ -1,0 +1,183 @@
+//! [`Node`]: takes the rows of the inbox for its lists, and projects those into a table.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use greenroom::durable::{
+    Change, FeedItem, Inbox, InboxMessage, Projection, ProjectionTransaction,
+};
+use greenroom::postgres::Postgres;
+use greenroom::prelude::*;
+use greenroom::unstable::cluster::ClusterExt;
+use greenroom::unstable::durable::ParkedMessage;
+use greenroom_support::postgres::Server;
+use greenroom_support::wait::{Wait, eventually};
+use tokio::runtime::Builder;
+use tokio::sync::oneshot;
+use tokio_postgres::Client;
+
+use crate::projections::fixture::{connect, server};
+use crate::shop::start;
+
+pub(super) const SEND: &str = "SELECT greenroom_send($1)";
+
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+
+const SETTINGS: &str = "sharding = { shard_count = 4, lease_duration = '2s' }
+    postgres.lease_ttl = '2s'";
+
+/// Its field says whether it has been repaired.
+pub(super) struct List(Arc<AtomicBool>);
+
+#[entity(pub(super), name = "lists", key = i64, state = Vec<i64>)]
+impl List {
+    #[message]
+    fn push(&self, row: i64, _padding: String, ctx: &mut EntityContext<Self>) {
+        ctx.state_mut().push(row);
+    }
+
+    /// Keeps only the last row, as long as they count up from 1.
+    #[message]
+    fn count(&self, row: i64, ctx: &mut EntityContext<Self>) {
+        let previous = ctx.state_mut().pop().unwrap_or(0);
+        if previous + 1 != row {
+            ctx.state_mut().push(previous);
+        }
+        ctx.state_mut().push(row);
+    }
+
+    #[message]
+    fn jam(&self) -> Result<(), String> {
+        let is_repaired = self.0.load(Ordering::SeqCst);
+        is_repaired.then_some(()).ok_or_else(|| "jammed".to_owned())
+    }
+
+    #[message]
+    fn erase(&self, ctx: &mut EntityContext<Self>) {
+        ctx.delete();
+    }
+
+    #[message]
+    fn rows(&self, ctx: &mut EntityContext<Self>) -> Vec<i64> {
+        ctx.state().clone()
+    }
+}
+
+async fn project(transaction: ProjectionTransaction, item: FeedItem<List>) -> ActorResult {
+    let upsert = "INSERT INTO lists VALUES ($1, $2) ON CONFLICT (key) DO UPDATE SET items = $2";
+    let delete = "DELETE FROM lists WHERE key = $1";
+    match item.change {
+        Change::State(rows) => transaction.execute(upsert, &[&item.key, &rows]).await?,
+        Change::Deleted => transaction.execute(delete, &[&item.key]).await?,
+    };
+    Ok(())
+}
+
+/// It runs on a thread of its own. Dropping it is a crash: none of its tasks runs again.
+pub(super) struct Node {
+    pub(super) cluster: Cluster,
+    pub(super) lists: DurableEntities<List>,
+    pub(super) is_repaired: Arc<AtomicBool>,
+    thread: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        if let Some((crash, thread)) = self.thread.take() {
+            drop(crash);
+            let _ = thread.join();
+        }
+    }
+}
+
+impl Node {
+    pub(super) async fn start(server: &Server) -> Self {
+        let url = server.connection_string();
+        let postgres = Postgres::new(&url).expect("a valid URL");
+        let builder = Cluster::builder().postgres(&url).toml(SETTINGS);
+        let inbox = Inbox::postgres(&postgres);
+        let inbox = inbox.configure(|config| config.max_attempts(1).max_backlog(2_000));
+        let projection = Projection::exactly_once("table", &postgres, project).batch_size(8);
+
+        let is_repaired = Arc::<AtomicBool>::default();
+        let shared = Arc::clone(&is_repaired);
+        let (crash, crashed) = oneshot::channel();
+        let (report, started) = oneshot::channel();
+        let thread = thread::spawn(move || {
+            let runtime = Builder::new_current_thread().enable_all().build();
+            let runtime = runtime.expect("create a runtime");
+            runtime.block_on(async {
+                let cluster = start(builder).await;
+                let lists = cluster.durable(move |_| List(Arc::clone(&shared))).await;
+                let lists = lists.expect("the lists start");
+                cluster.project(projection).await.expect("it starts");
+                cluster.inbox(inbox).await.expect("the inbox starts");
+                let _ = report.send((cluster, lists));
+
+                let _ = crashed.await;
+            });
+
+            runtime.shutdown_background();
+        });
+
+        let (cluster, lists) = started.await.expect("the node starts");
+        Self {
+            cluster,
+            lists,
+            is_repaired,
+            thread: Some((crash, thread)),
+        }
+    }
+
+    pub(super) async fn rows(&self, key: i64) -> Vec<i64> {
+        let read = async || self.lists.get(&key).rows().await;
+        Wait::DEFAULT.until_ok(read).await
+    }
+
+    /// Waits until the list `key` ends like `expected`, and asserts that it has no other rows.
+    pub(super) async fn expect_rows(&self, key: i64, expected: &[i64]) {
+        let has_last = async || self.rows(key).await.last() == expected.last();
+        eventually(&format!("list {key} ends like {expected:?}"), has_last).await;
+        assert_eq!(self.rows(key).await, expected);
+    }
+
+    pub(super) async fn wait_for_parked(&self, count: usize) -> Vec<ParkedMessage> {
+        let runtime = self.cluster.entity_runtime().await.expect("it runs");
+        let list = async || match runtime.parked(count + 1).await {
+            Ok(parked) if parked.len() == count => Ok(parked),
+            other => Err(other),
+        };
+        Wait::DEFAULT.until_ok(list).await
+    }
+}
+
+/// Returns a server, a connection of the application, and a node.
+pub(super) async fn deploy() -> (Server, Client, Node) {
+    let server = server();
+    server.psql("CREATE TABLE lists (key bigint PRIMARY KEY, items bigint[] NOT NULL)");
+    let client = connect(&server.connection_string()).await;
+    let node = Node::start(&server).await;
+    (server, client, node)
+}
+
+pub(super) fn push(key: i64, row: i64) -> InboxMessage {
+    let message = InboxMessage::send::<List>(&key).push(row, String::new());
+    message.expect("it is small")
+}
+
+pub(super) async fn send(client: &Client, message: &InboxMessage) {
+    let sent = client.execute(SEND, &[&message.as_bytes()]).await;
+    sent.expect("the row is inserted");
+}
+
+pub(super) async fn execute(client: &Client, sql: &str) {
+    client.batch_execute(sql).await.expect(sql);
+}
+
+/// Returns the number of committed rows in the table.
+pub(super) async fn backlog(client: &Client) -> i64 {
+    let row = client.query_one("SELECT count(*) FROM greenroom_inbox", &[]);
+    row.await.expect("the table exists").get(0)
+}

@@ -1,0 +1,5 @@
+//! The inbox and projections of states, beside an application in PostgreSQL.
+
+mod fixture;
+mod load;
+mod table;
