@@ -3,5 +3,6 @@
 mod cluster_dashboard;
 mod http_service;
 mod programs;
+mod sqlx_service;
 mod websocket_chat;
 mod wordcount;

@@ -99,6 +99,7 @@ const RUNS: &[(&str, &str)] = &[
     ("http_service --help", "one actor per account"),
     ("gateway --help", "REST, gRPC and GraphQL"),
     ("shop --help", "Serves carts and orders"),
+    ("sqlx_service --help", "--postgres <URL>"),
     ("billing", "the subscription of bob is canceled"),
     (
         "line_items",
