@@ -9,6 +9,7 @@ mod catch_up;
 mod cold;
 mod cost;
 mod cpu_overload;
+mod inbox;
 #[cfg(feature = "simulator")]
 mod latency;
 mod ledger;
@@ -22,6 +23,7 @@ mod report;
 mod restate;
 mod sagas;
 mod scale_out;
+mod states;
 mod storage;
 mod tasks;
 mod testbed;
@@ -58,6 +60,12 @@ enum Command {
     Backends(scale_out::Options),
     /// The rate of a projection's rebuild, and its lag.
     Projection(projection::Options),
+    /// CPU time per command with a projection of states, against none.
+    States(states::Options),
+    /// Transactions per second with a row for the inbox, against an `INSERT`, and the row's delay.
+    Inbox(inbox::Options),
+    /// Jobs per second through the inbox, against apalis.
+    Jobs(inbox::Options),
     /// The time that an empty voter needs to catch up under load.
     CatchUp(catch_up::Options),
     /// CPU time per saga, and the memory of a node with many waiting ones.
@@ -104,6 +112,9 @@ fn main() -> Result<(), BoxError> {
         Command::Databases(options) => ("databases", scale_out::databases(&options)?),
         Command::Backends(options) => ("backends", scale_out::backends(&options)?),
         Command::Projection(options) => ("projection", projection::run(&options)?),
+        Command::States(options) => ("states", states::run(&options)?),
+        Command::Inbox(options) => ("inbox", inbox::callers(&options)?),
+        Command::Jobs(options) => ("jobs", inbox::jobs(&options)?),
         Command::CatchUp(options) => ("catch-up", catch_up::run(&options)?),
         Command::Sagas(options) => ("sagas", sagas::run(&options)?),
         Command::Tasks(options) => ("tasks", cost::tasks(&options)?),

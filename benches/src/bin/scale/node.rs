@@ -15,11 +15,13 @@ use serde_json::{Value, json};
 use tracing_subscriber::filter::LevelFilter;
 
 use crate::cpu_overload::Burst;
+use crate::inbox;
 use crate::ledger::{LOADS, Ledger};
 use crate::load::{self, Load, Running};
 use crate::projection::Observer;
 use crate::restate;
 use crate::sagas::{Work, Workload};
+use crate::states::States;
 use crate::tasks::{self, Webhook};
 use crate::usage::{self, Usage};
 use crate::workload::{Run, Workloads};
@@ -64,6 +66,15 @@ pub enum Request {
         has_many_types: bool,
     },
     Run(Run),
+    StartStates {
+        is_projected: bool,
+    },
+    /// Changes this many states, and returns the number of items that their projection has got.
+    SetStates(u64),
+    /// Measures loads of this many transactions on the database with this URL.
+    InboxCallers(String, u64),
+    /// Sends this many jobs through the inbox at this URL, and returns their rate.
+    InboxJobs(String, u64),
 }
 
 struct Node {
@@ -72,6 +83,7 @@ struct Node {
     load: Option<Running>,
     observer: Observer,
     sagas: Option<Workload>,
+    states: Option<States>,
     webhooks: Option<DurableEntities<Webhook>>,
     workloads: Option<Arc<Workloads>>,
 }
@@ -90,6 +102,7 @@ pub fn serve(config: String) -> Result<(), BoxError> {
             cluster,
             load: None,
             sagas: None,
+            states: None,
             webhooks: None,
             workloads: None,
             observer: Observer::default(),
@@ -121,13 +134,10 @@ impl Node {
         let cluster = &self.cluster;
         let ledgers = &self.ledgers;
         Ok(match request {
-            Request::Readiness => json!(
-                cluster
-                    .readiness()
-                    .await
-                    .err()
-                    .map(|error| error.to_string())
-            ),
+            Request::Readiness => {
+                let problem = cluster.readiness().await.err();
+                json!(problem.map(|error| error.to_string()))
+            }
             Request::Owners => {
                 let owners = cluster.inspect().await.shards.remove(Ledger::NAME);
                 json!(owners.unwrap_or_default())
@@ -149,9 +159,7 @@ impl Node {
                 json!(load.finish().await)
             }
             Request::Burst(burst) => json!(burst.offer(ledgers.clone()).await?),
-            Request::CountEvents(entities) => {
-                json!(load::count_events(ledgers.clone(), entities).await?)
-            }
+            Request::CountEvents(len) => json!(load::count_events(ledgers.clone(), len).await?),
             Request::CountLoads => json!(LOADS.load(Ordering::Relaxed)),
             Request::Rebuild(events) => json!(self.observer.rebuild(cluster, events).await?),
             Request::Sagas(work, numbers, callers) => {
@@ -173,12 +181,19 @@ impl Node {
                 Value::Null
             }
             Request::Run(run) => {
-                let workloads = self
-                    .workloads
-                    .as_ref()
-                    .ok_or("the workloads are not started")?;
+                let workloads = self.workloads.as_ref().ok_or("no workloads are started")?;
                 json!(workloads.run(run).await?)
             }
+            Request::StartStates { is_projected } => {
+                self.states = Some(States::start(cluster, is_projected).await?);
+                Value::Null
+            }
+            Request::SetStates(count) => {
+                let states = self.states.as_ref().ok_or("no states are started")?;
+                json!(states.set(count).await?)
+            }
+            Request::InboxCallers(url, len) => json!(inbox::run_callers(cluster, &url, len).await?),
+            Request::InboxJobs(url, count) => json!(inbox::run_jobs(cluster, &url, count).await?),
             Request::Lag { numbers, rate } => {
                 json!(self.observer.lag(ledgers, numbers, rate).await?)
             }
