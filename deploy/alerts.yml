@@ -196,6 +196,19 @@ groups:
           description: Its recipient is slow or unavailable. Look for "the recipient of a message is unavailable" in the logs.
           runbook: docs/runbooks/messages.md
 
+      # While the table cannot be read, its backlog is unknown, so the failures count too.
+      - alert: GreenroomInboxStalled
+        expr: >
+          max by (job) (greenroom_inbox_backlog_age_seconds) > 300
+          or sum by (job) (rate(greenroom_inbox_failures_total[2m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A row of the inbox has waited for over five minutes, or its table cannot be read."
+          description: Look for "cannot take the rows of the inbox" in the logs, and for parked messages with "greenroom parked list".
+          runbook: docs/runbooks/messages.md
+
       # The size of the backlog would not show this: it includes timers, which do not count toward
       # the limit, and one sender is refused at a tenth of the limit.
       - alert: GreenroomCommandsRefused

@@ -16,6 +16,8 @@ tests:
       - { series: 'greenroom_raft_repairs_total{job="shop"}', values: 1x30 }
       - { series: 'greenroom_entity_parked{job="shop"}', values: 0x30 }
       - { series: 'greenroom_entity_backlog_age_seconds{job="shop"}', values: 1x30 }
+      - { series: 'greenroom_inbox_backlog_age_seconds{job="shop"}', values: 1x30 }
+      - { series: 'greenroom_inbox_failures_total{job="shop"}', values: 7x30 }
       - { series: 'greenroom_entity_refusals_total{job="shop"}', values: 7x30 }
       - { series: 'greenroom_projection_failing_shards{job="shop"}', values: 0x30 }
       - { series: 'greenroom_projection_lag_seconds{job="shop"}', values: 1x30 }
@@ -63,6 +65,7 @@ tests:
       - { series: 'greenroom_raft_repairs_total{job="shop"}', values: 1x30 }
       - { series: 'greenroom_entity_parked{job="shop"}', values: 1x30 }
       - { series: 'greenroom_entity_backlog_age_seconds{job="shop"}', values: 400x30 }
+      - { series: 'greenroom_inbox_backlog_age_seconds{job="shop"}', values: 400x30 }
       - { series: 'greenroom_entity_refusals_total{job="shop"}', values: 0+1x30 }
       - { series: 'greenroom_projection_failing_shards{job="shop"}', values: 1x30 }
       - { series: 'greenroom_projection_lag_seconds{job="shop"}', values: 400x30 }
@@ -95,6 +98,7 @@ tests:
           - { labels: '{alertname="GreenroomReplicaDamaged"}', value: 1 }
           - { labels: '{alertname="GreenroomMessagesParked"}', value: 1 }
           - { labels: '{alertname="GreenroomBacklogOld"}', value: 1 }
+          - { labels: '{alertname="GreenroomInboxStalled"}', value: 1 }
           - { labels: '{alertname="GreenroomCommandsRefused"}', value: 1 }
           - { labels: '{alertname="GreenroomProjectionFailing"}', value: 1 }
           - { labels: '{alertname="GreenroomProjectionLagging"}', value: 1 }

@@ -85,6 +85,10 @@ mod protocols_sharding {}
 #[doc = include_str!("../../docs/protocols/simulator.md")]
 mod protocols_simulator {}
 
+#[cfg(feature = "integrations")]
+#[doc = include_str!("../../docs/protocols/sqlx.md")]
+mod protocols_sqlx {}
+
 #[doc = include_str!("../../docs/protocols/tasks.md")]
 mod protocols_tasks {}
 
