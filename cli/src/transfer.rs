@@ -1,4 +1,5 @@
-//! `greenroom export` and `import`, which move a stopped service to another store or shard count, and
+//! `greenroom export` and `import`, which move a stopped service to another store or shard count,
+//! and
 //! `greenroom raise-cluster-id`. They work on the data that the service's configuration names.
 
 use std::path::{Path, PathBuf};
@@ -69,8 +70,9 @@ impl Export {
 
         let title = format!("exported {}", self.file.display());
         let next = format!(
-            "Set an empty `node.data_dir`, and the new store or shard count. Unless the new cluster \
-             runs on PostgreSQL alone, set `cluster.id = {}`. Then run `greenroom import` once.",
+            "Set an empty `node.data_dir`, and the new store or shard count. Unless the new \
+             cluster runs on PostgreSQL alone, set `cluster.id = {}`. Then run `greenroom import` \
+             once.",
             u32::from(summary.cluster_id) + 1
         );
 

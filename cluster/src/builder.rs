@@ -310,8 +310,9 @@ impl ClusterBuilder {
     /// has lost commits. `greenroom raise-cluster-id` calls it.
     ///
     /// `id` must be higher than that of every earlier recovery, including those after the backup.
-    /// Running nodes stop. Nodes that start issue higher fencing tokens than any lost one, and pause
-    /// tasks, timers and sagas until they are resumed. See `docs/cluster/postgres.md#restores`.
+    /// Running nodes stop. Nodes that start issue higher fencing tokens than any lost one, and
+    /// pause tasks, timers and sagas until they are resumed. See
+    /// `docs/cluster/postgres.md#restores`.
     ///
     /// ```no_run
     /// # async fn demo() -> Result<(), greenroom::cluster::ClusterError> {

@@ -95,8 +95,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Returns [`ClusterError::Config`] if the node has generated its name, because no later process
-    /// would find the journal. Set `node.name`.
+    /// Returns [`ClusterError::Config`] if the node has generated its name, because no later
+    /// process would find the journal. Set `node.name`.
     pub fn journal(&self, name: &str) -> Result<Journal, ClusterError> {
         self.backend().journal(name)
     }

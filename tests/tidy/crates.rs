@@ -35,13 +35,14 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     (
         "greenroom-cluster",
-        // The last two are used only by tests.
+        // The last three are used only by tests.
         &[
             "greenroom-actor",
             "greenroom-protocols",
             "greenroom-resilience",
             "greenroom-sim",
             "greenroom",
+            "greenroom-machine",
             "greenroom-support",
         ],
     ),

@@ -6,7 +6,8 @@
 //!
 //! | Choice | Options |
 //! | --- | --- |
-//! | The logs | Embedded Raft (`raft/`), etcd or PostgreSQL (`external/`), or none on a Lease alone |
+//! | The logs | Embedded Raft (`raft/`), etcd or PostgreSQL (`external/`), or none on a Lease alone
+//! |
 //! | Events, sagas and journals | The logs and the data directory, or PostgreSQL (`postgres/`) |
 //! | The election | The leader of the lock log, or a Kubernetes Lease (`lease.rs`) |
 //!

@@ -141,8 +141,8 @@ pub(super) fn check_no_replicas(config: &Config) -> Result<(), ClusterError> {
     if !config.etcd.is_enabled() {
         let reason = format!(
             "is set without voters, but {} has data of the embedded Raft; to keep Raft, set \
-             `cluster.voters`, or else move the data with `greenroom export` and `greenroom import`, \
-             and move that directory aside",
+             `cluster.voters`, or else move the data with `greenroom export` and `greenroom \
+             import`, and move that directory aside",
             replicas.display()
         );
         return Err(ClusterError::config(config.postgres.key(), reason));

@@ -95,8 +95,8 @@ impl Links {
     }
 }
 
-/// Returns the `peers` that do not reach the coordinator on this node, if they are the majority. Each
-/// comes with the time for which it has been registered.
+/// Returns the `peers` that do not reach the coordinator on this node, if they are the majority.
+/// Each comes with the time for which it has been registered.
 fn silent_majority(
     sharding: &Sharding,
     peers: Vec<(String, Duration)>,
@@ -112,7 +112,8 @@ fn silent_majority(
         }
 
         members += 1;
-        // This notices the silence before its lease runs out, and this coordinator takes its shards.
+        // This notices the silence before its lease runs out, and this coordinator takes its
+        // shards.
         if silence > lease * 2 / 3 {
             silent.push(name);
         }

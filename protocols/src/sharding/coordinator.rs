@@ -188,8 +188,8 @@ impl CoordinatorHost {
             self.routing.config.clone(),
         );
 
-        // A sole voter has the only journal that can grant leases, and has locked it. So the earlier
-        // processes of its node have exited.
+        // A sole voter has the only journal that can grant leases, and has locked it. So the
+        // earlier processes of its node have exited.
         let is_sole_voter = self.is_sole_voter().await?;
         let own = &self.routing.local_id;
         let is_predecessor = |member: &MemberId| member.name == own.name && member != own;

@@ -16,7 +16,8 @@ use crate::shop::{add, counters, get, start, stop, wait_until_ready};
 
 const NAMESPACE: &str = "shop";
 
-/// Creates the objects of the manifest `file`. Returns the last one of each kind, with its defaults.
+/// Creates the objects of the manifest `file`. Returns the last one of each kind, with its
+/// defaults.
 async fn apply(server: &Server, file: &str) -> BTreeMap<String, Value> {
     let labels = json!({ "pod-security.kubernetes.io/enforce": "restricted" });
     let namespace = json!({ "metadata": { "name": NAMESPACE, "labels": labels } });

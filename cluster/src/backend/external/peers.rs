@@ -55,8 +55,8 @@ impl Peers {
         self.0.iter().map(age).collect()
     }
 
-    /// Records which peers are members in gossip. Returns the names and addresses of those that have
-    /// now been missing for longer than `patience`.
+    /// Records which peers are members in gossip. Returns the names and addresses of those that
+    /// have now been missing for longer than `patience`.
     pub(super) fn check_reach(
         &mut self,
         is_in_gossip: impl Fn(&str) -> bool,

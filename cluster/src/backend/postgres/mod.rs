@@ -4,7 +4,8 @@
 //! # Design
 //!
 //! Such a cluster keeps its logs, its members and its elections in the database of shard 0. A node
-//! runs ten rounds per TTL, each of which is one statement that renews its rows and reads all others.
+//! runs ten rounds per TTL, each of which is one statement that renews its rows and reads all
+//! others.
 //!
 //! A leader renews the very row that a successor takes over, both by compare-and-swap. With a lease
 //! in another row, as on etcd, each of two transactions could miss the other's write. A row has

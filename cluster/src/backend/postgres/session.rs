@@ -179,7 +179,7 @@ impl Session for PostgresSession {
         }
 
         if let Err(error) = self.send().await {
-            tracing::warn!(%error, "failed to leave the cluster in PostgreSQL; the lease will expire");
+            tracing::warn!(%error, "failed to leave the cluster; the lease will expire");
         }
     }
 }

@@ -19,8 +19,8 @@ use super::table::{Backlog, Filter, InboxTable, PAGE_LEN, PAGE_SIZE, Page, Row, 
 const DELETE_LATENCY: Duration = Duration::from_millis(5);
 
 /// Stands in for the application's database in a simulation. It outlives the nodes, and clones
-/// share the rows. Pass it to [`Inbox::memory`] on each node. As the state of an `ExternalService`, it
-/// is new in each run.
+/// share the rows. Pass it to [`Inbox::memory`] on each node. As the state of an `ExternalService`,
+/// it is new in each run.
 ///
 /// ```
 /// # use greenroom::durable::InboxMessage;

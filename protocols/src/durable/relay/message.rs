@@ -157,3 +157,20 @@ impl<E> fmt::Debug for InboxCommand<E> {
         f.debug_tuple("InboxCommand").field(&self.key).finish()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn row_of_format_1_keeps_its_bytes() {
+        let to = Address::entity(&"a".into(), &"k".into());
+        let row = InboxMessage::new(&to, Bytes::from_static(b"p")).unwrap();
+
+        assert_eq!(
+            row.as_bytes(),
+            b"\x01\xad\x70\x4a\x25\x56\xc9\x0f\xd6\x00\x01a\x01k\x01p"
+        );
+        assert_eq!(decode_row(row.as_bytes()).unwrap(), (to, "p".into()));
+    }
+}

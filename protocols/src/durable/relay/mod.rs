@@ -3,7 +3,8 @@
 //! # Design
 //!
 //! One reserved entity sends all of these messages, so their delivery, order and parking are those
-//! of any other. The owner of its shard runs the [`Relay`](worker::Relay), which repeats three steps:
+//! of any other. The owner of its shard runs the [`Relay`](worker::Relay), which repeats three
+//! steps:
 //!
 //! 1. Read the next rows.
 //! 2. Commit their messages to the shard, together with a record of their IDs.

@@ -169,8 +169,8 @@ impl InboxTable for PostgresInbox {
                 (&times, Type::INT8_ARRAY),
             ];
 
-            // The subquery makes each row a lookup in the index. A join could be planned as a scan of
-            // the table, whose statistics are rarely right.
+            // The subquery makes each row a lookup in the index. A join could be planned as a scan
+            // of the table, whose statistics are rarely right.
             let name = &self.name;
             let sql = format!(
                 "WITH deleted AS (

@@ -19,7 +19,8 @@ pub(super) trait InboxTable: Send + Sync {
     /// Creates the table and its function, if they are missing.
     fn create(&self) -> BoxFuture<'_, Result<(), Failure>>;
 
-    /// Returns the first committed rows that `unread` and `filter` select, in the order of their IDs.
+    /// Returns the first committed rows that `unread` and `filter` select, in the order of their
+    /// IDs.
     fn read<'a>(
         &'a self,
         unread: &'a Unread,

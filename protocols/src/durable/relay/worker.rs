@@ -24,7 +24,8 @@ use crate::durable::wire::Refusal;
 use crate::durable::workers::waiting::RETRY_DELAYS;
 use crate::host::Retry;
 
-/// The pause once all rows have been taken. A notification would need a lock that all senders share.
+/// The pause once all rows have been taken. A notification would need a lock that all senders
+/// share.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How often the table is read from its start. A restore behind a pooler may cause no error.

@@ -14,8 +14,8 @@ use super::store::Position;
 use crate::journal::OfflineStore;
 use crate::replicated_log::recovery::{StoppedReplica, is_recovery_term};
 
-/// The index of the snapshot. A replica loads one only if the log lacks an entry, and then reads the
-/// entry at that index again. So entry 1 is missing, and entry 2 is empty.
+/// The index of the snapshot. A replica loads one only if the log lacks an entry, and then reads
+/// the entry at that index again. So entry 1 is missing, and entry 2 is empty.
 const SNAPSHOT_INDEX: u64 = 2;
 
 /// The ID of all converted entries. No other entry can ever have had their indexes.

@@ -230,7 +230,8 @@ impl BulkDatabases {
                 let ShardRange { start, end } = shards;
                 let reset = format!(
                     "TRUNCATE greenroom_records, greenroom_shards, greenroom_entity_types,
-                    greenroom_cluster, greenroom_logs, greenroom_log_entries, greenroom_log_snapshots;
+                    greenroom_cluster, greenroom_logs, greenroom_log_entries,
+                    greenroom_log_snapshots;
                 ALTER TABLE greenroom_records DROP CONSTRAINT greenroom_records_pkey;
                 UPDATE greenroom_database SET
                     store_id = '{store_id}', shard_count = {shard_count}, state = '{ACTIVE}',

@@ -98,7 +98,8 @@ pub(crate) struct StoredCursor {
     /// Set if the progress began with another number of shards. A rebuild clears it.
     pub(crate) imported: Option<Arc<ImportedCursor>>,
     /// Set while a projection of states goes through the stored entities. It is the last key that
-    /// has been handled, which is empty at first. If set, it follows the other fields in the record.
+    /// has been handled, which is empty at first. If set, it follows the other fields in the
+    /// record.
     #[serde(skip)]
     pub(crate) scanned: Option<Arc<str>>,
 }
