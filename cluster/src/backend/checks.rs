@@ -40,6 +40,7 @@ impl Backend {
         let store = Arc::new(CheckedStore {
             store,
             needs_check: AtomicBool::new(false),
+            has_written: AtomicBool::new(false),
         });
 
         let health = &self.providers.local.registry.health;
@@ -75,6 +76,8 @@ fn disk_check(name: &'static str, store: &JournalStore, limit: Duration) -> Chec
 struct CheckedStore {
     store: Arc<dyn EntityStore>,
     needs_check: AtomicBool,
+    /// Whether a write has been acknowledged since the last check began.
+    has_written: AtomicBool,
 }
 
 impl CheckedStore {
@@ -91,9 +94,12 @@ impl CheckedStore {
             skip: None,
         };
 
+        self.has_written.store(false, Ordering::Relaxed);
         let problem = match timeout(limit, self.store.read("greenroom.health", &[scan])).await {
             Ok(Ok(_)) => return None,
             Ok(Err(error)) => format!("failed: {error}"),
+            // It is only busy, and its shards would overload the next node as well.
+            Err(_) if self.has_written.load(Ordering::Relaxed) => return None,
             Err(_) => "does not respond".to_owned(),
         };
 
@@ -146,7 +152,12 @@ impl EntityStore for CheckedStore {
         &'a self,
         writes: &'a [Arc<ShardWrite>],
     ) -> StoreFuture<'a, Result<(), Rejection>> {
-        self.used().write(writes)
+        let written = self.used().write(writes);
+        Box::pin(written.inspect(|result| {
+            if result.is_ok() {
+                self.has_written.store(true, Ordering::Relaxed);
+            }
+        }))
     }
 
     fn read<'a>(&'a self, entity_type: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page> {

@@ -12,5 +12,7 @@ mod replicator_voters;
 mod store;
 
 pub(super) use candidate::{Candidate, Candidates};
-pub(super) use member::{Member, delay_start};
+pub(super) use member::Member;
+#[cfg(feature = "etcd")]
+pub(super) use member::delay_start;
 pub(super) use store::{Exit, ExternalStore, LEASE_SAFETY_FACTOR, Round, Session};
