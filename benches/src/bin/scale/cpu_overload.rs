@@ -106,12 +106,14 @@ fn round(layout: Layout, seconds: u64) -> Result<Row, BoxError> {
     if terms(&testbed) != terms_before {
         return Err("the burst has caused an election".into());
     }
+    // As a column, the median of the rounds could hide it.
+    if owners(&testbed)? != owners_before {
+        return Err("the burst has moved shards".into());
+    }
 
     let goodput = each(|counts| &counts.measured).sum::<u64>() as f64 / (seconds as f64 / 2.0);
     let last_failed = each(|counts| &counts.last_failed_ms).max().unwrap_or(0);
     let recovery = Duration::from_millis(last_failed).saturating_sub(duration);
-    let owners = owners(&testbed)?.into_iter().zip(owners_before);
-
     let latest_start = each(|counts| &counts.latest_start_ms).max().unwrap_or(0);
 
     Ok(row! {
@@ -122,7 +124,6 @@ fn round(layout: Layout, seconds: u64) -> Result<Row, BoxError> {
         "ratio": goodput / capacity,
         "refused": each(|counts| &counts.refused).sum::<u64>(),
         "unknown": unknown,
-        "moved_shards": owners.filter(|(after, before)| after != before).count(),
         "recovery_s": recovery.as_secs_f64(),
         "latest_start_s": latest_start as f64 / 1e3,
     })
