@@ -164,3 +164,51 @@ impl EntityStore for CheckedStore {
         self.used().read(entity_type, scans)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use super::*;
+
+    /// Acknowledges writes, and never answers a read.
+    #[derive(Debug)]
+    struct SlowReads;
+
+    impl EntityStore for SlowReads {
+        fn max_write_size(&self) -> usize {
+            1
+        }
+
+        fn claim<'a>(
+            &'a self,
+            _: &'a str,
+            _: u32,
+            _: &'a [(u32, Owner)],
+        ) -> StoreFuture<'a, Result<u64, Rejection>> {
+            Box::pin(pending())
+        }
+
+        fn write<'a>(&'a self, _: &'a [Arc<ShardWrite>]) -> StoreFuture<'a, Result<(), Rejection>> {
+            Box::pin(ready(Ok(Vec::new())))
+        }
+
+        fn read<'a>(&'a self, _: &'a str, _: &'a [Scan]) -> StoreFuture<'a, Page> {
+            Box::pin(pending())
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_store_is_healthy_only_while_it_acknowledges_writes() {
+        let store = Arc::new(CheckedStore {
+            store: Arc::new(SlowReads),
+            needs_check: AtomicBool::new(true),
+            has_written: AtomicBool::new(false),
+        });
+        let check = || Arc::clone(&store).check(Duration::from_secs(1));
+
+        let (problem, _) = futures::future::join(check(), async { store.write(&[]).await }).await;
+        assert_eq!(problem, None);
+        assert_eq!(check().await.unwrap(), "the entity store does not respond");
+    }
+}
