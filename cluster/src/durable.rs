@@ -93,8 +93,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Returns [`ClusterError`] if the database cannot be reached, the table cannot be created, a
-    /// setting is invalid, or this node has an inbox already.
+    /// Returns [`ClusterError`] if the database cannot be reached, the table cannot be created or
+    /// used, a setting is invalid, or this node has an inbox already.
     ///
     /// # Cancel safety
     ///

@@ -282,3 +282,39 @@ fn one_recipient_cannot_fill_a_backlog_that_is_smaller_than_a_page() {
         park_and_retry(sim, world, 200).await
     });
 }
+
+#[test]
+fn many_full_recipients_leave_room_for_the_others_and_then_catch_up_in_order() {
+    let config = |config: DurableConfig| config.max_attempts(u32::MAX).max_backlog(400);
+    simulate(1, config, async |sim, world| {
+        let keys = 1..=50;
+        let list = |key| InboxMessage::send::<List>(&key);
+        world.commit(keys.clone().map(|key| list(key).jam().unwrap()));
+        for row in 1..=60 {
+            world.commit(keys.clone().map(|key| list(key).count(row).unwrap()));
+        }
+
+        world.commit([push(0, 1)]);
+        sleep(ms(1_000)).await;
+        assert_eq!(rows(sim, 0).await, [1], "another recipient is held up");
+
+        world.is_repaired.store(true, Ordering::SeqCst);
+        drain(sim, world).await;
+        for key in keys {
+            assert_eq!(rows(sim, key).await, [60]);
+        }
+    });
+}
+
+#[test]
+fn early_signal_does_not_hold_up_the_start() {
+    simulate(1, std::convert::identity, async |sim, world| {
+        let [start, signal] = paid_order(7);
+        world.commit([signal]);
+        sleep(ms(1_000)).await;
+
+        world.commit([start]);
+        drain(sim, world).await;
+        assert_shipped(sim, 7).await;
+    });
+}

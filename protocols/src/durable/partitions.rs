@@ -46,7 +46,7 @@ impl Partitions {
         let shard_count = self.by_shard.len() as u32;
         let shard = match to.destination {
             Destination::Entities(_) | Destination::Cleanup => shard_of(&to.key, shard_count),
-            Destination::Sagas(_) => shard_of_saga(&to.key, shard_count),
+            Destination::Sagas(_) | Destination::Signals(_) => shard_of_saga(&to.key, shard_count),
         };
         self.of_shard(shard)
     }

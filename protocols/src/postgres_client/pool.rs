@@ -324,6 +324,15 @@ impl PostgresPool {
         self.create("to_regclass", table, sql).await
     }
 
+    /// Like [`create_table`](Self::create_table), for the function with this `signature`.
+    pub(crate) async fn create_function(
+        &self,
+        signature: &str,
+        sql: &str,
+    ) -> Result<(), PostgresError> {
+        self.create("to_regprocedure", signature, sql).await
+    }
+
     /// Runs `sql` unless the SQL function `lookup` finds the object `name`.
     async fn create(&self, lookup: &str, name: &str, sql: &str) -> Result<(), PostgresError> {
         if self.is_lazy() {

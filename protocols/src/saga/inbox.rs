@@ -3,6 +3,7 @@
 use std::borrow::Borrow;
 use std::fmt;
 use std::marker::PhantomData;
+use std::sync::Arc;
 
 use greenroom::codec::{self, CodecError};
 use serde::Serialize;
@@ -14,7 +15,8 @@ use crate::durable::{Address, Destination, InboxMessage, SagaName, StoredSignal}
 /// An [`InboxMessage`] for a saga with the input `I` that lacks only its content.
 #[must_use = "call `start` or `signal` to get the message"]
 pub struct InboxSaga<I> {
-    to: Address,
+    name: Arc<str>,
+    id: Arc<str>,
     version: u32,
     input: PhantomData<fn(I)>,
 }
@@ -35,10 +37,8 @@ impl InboxMessage {
     /// ```
     pub fn saga<I, O>(name: impl Borrow<SagaName<I, O>>, id: &str) -> InboxSaga<I> {
         InboxSaga {
-            to: Address {
-                destination: Destination::Sagas(name.borrow().as_str().into()),
-                key: id.into(),
-            },
+            name: name.borrow().as_str().into(),
+            id: id.into(),
             version: 1,
             input: PhantomData,
         }
@@ -62,11 +62,16 @@ impl<I: Serialize + DeserializeOwned> InboxSaga<I> {
     pub fn start(self, input: &I) -> Result<InboxMessage, CodecError> {
         let input = codec::encode(self.version, input);
         let input = input.map_err(|error| error.in_record("the input of a saga"))?;
-        InboxMessage::new(&self.to, input.into())
+        let to = Address {
+            destination: Destination::Sagas(self.name),
+            key: self.id,
+        };
+        InboxMessage::new(&to, input.into())
     }
 
     /// Returns the message that sends `signal` to the saga. It is parked wherever
-    /// [`Sagas::signal`](super::Sagas::signal) would refuse it, for example after its timeout.
+    /// [`Sagas::signal`](super::Sagas::signal) would refuse it, for example after its timeout. If
+    /// the saga has not started, it is retried like any message, and does not hold up the start.
     ///
     /// # Errors
     ///
@@ -81,12 +86,16 @@ impl<I: Serialize + DeserializeOwned> InboxSaga<I> {
             name: signal.stored_name.to_owned(),
             value: value.map_err(|error| error.in_record("a signal"))?.into(),
         };
-        InboxMessage::new(&self.to, signal.encode())
+        let to = Address {
+            destination: Destination::Signals(self.name),
+            key: self.id,
+        };
+        InboxMessage::new(&to, signal.encode())
     }
 }
 
 impl<I> fmt::Debug for InboxSaga<I> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "InboxSaga({})", self.to)
+        write!(f, "InboxSaga({}/{})", self.name, self.id)
     }
 }

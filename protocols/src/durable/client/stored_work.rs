@@ -56,7 +56,9 @@ impl Address {
     pub(crate) fn visit(&self, work: StoredWork<'_>, visit: &mut Visitor<'_>) -> ControlFlow<()> {
         match &self.destination {
             Destination::Entities(name) => visit(name, work),
-            Destination::Sagas(name) => visit(&format!("{TYPE_PREFIX}{name}"), work),
+            Destination::Sagas(name) | Destination::Signals(name) => {
+                visit(&format!("{TYPE_PREFIX}{name}"), work)
+            }
             Destination::Cleanup => ControlFlow::Continue(()),
         }
     }

@@ -182,6 +182,14 @@ pub(crate) enum Room {
     NoneAtAll,
 }
 
+/// The messages that a sender is about to commit.
+#[cfg(any(feature = "postgres", feature = "testkit"))]
+#[derive(Clone, Copy)]
+pub(crate) struct Uncommitted {
+    pub(crate) on_route: usize,
+    pub(crate) total: usize,
+}
+
 pub(crate) struct MessageDispatcher {
     config: DurableConfig,
     partitions: Partitions,
@@ -421,22 +429,27 @@ impl MessageDispatcher {
         }
     }
 
-    /// Like [`blockage`](Self::blockage), for a sender that has the whole backlog to itself. It is
-    /// about to commit `uncommitted` other messages for `route`.
+    /// Like [`blockage`](Self::blockage), for a sender that has the whole backlog to itself.
+    ///
+    /// A channel can have a twentieth of the room that is still free, so even many full ones leave
+    /// some for the others. This is the dynamic threshold of Choudhury and Hahne (1998).
     #[cfg(any(feature = "postgres", feature = "testkit"))]
-    pub(crate) fn room_of_sole_sender(&self, route: &Route, uncommitted: usize) -> Room {
+    pub(crate) fn room_of_sole_sender(&self, route: &Route, uncommitted: Uncommitted) -> Room {
         let limit = self.config.max_backlog;
         let backlog = &self.backlogs[self.partitions.of_recipient(&route.to)];
-        let channel = self.channels.get(route);
-        let queued = channel.map_or(0, |channel| channel.queue.len()) + uncommitted;
-        let is_parked = channel.is_some_and(|channel| channel.is_parked);
+        let free_unparked = limit.saturating_sub(backlog.messages - backlog.parked_messages);
+        let parked_limit = limit.saturating_mul(PARKED_FACTOR);
+        let free_parked = parked_limit.saturating_sub(backlog.parked_messages);
+        let free = free_unparked
+            .min(free_parked)
+            .saturating_sub(uncommitted.total);
 
-        if queued >= limit.div_ceil(20) || (is_parked && backlog.parked_messages >= limit) {
-            Room::NoneForRecipient
-        } else if backlog.messages - backlog.parked_messages >= limit
-            || backlog.parked_messages >= limit.saturating_mul(PARKED_FACTOR)
-        {
+        let channel = self.channels.get(route);
+        let queued = channel.map_or(0, |channel| channel.queue.len()) + uncommitted.on_route;
+        if free == 0 {
             Room::NoneAtAll
+        } else if queued >= free.div_ceil(20) {
+            Room::NoneForRecipient
         } else {
             Room::Available
         }

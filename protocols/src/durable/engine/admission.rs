@@ -2,7 +2,7 @@
 
 use super::Engine;
 #[cfg(any(feature = "postgres", feature = "testkit"))]
-use crate::durable::delivery::dispatcher::Room;
+use crate::durable::delivery::dispatcher::{Room, Uncommitted};
 use crate::durable::schedule::Now;
 use crate::durable::shard::commit::{Commit, Committed, TaskChange};
 use crate::durable::shard::queue::Route;
@@ -87,7 +87,7 @@ impl Engine {
 
     /// Returns whether the inbox can add a message to `route`, after `uncommitted` others.
     #[cfg(any(feature = "postgres", feature = "testkit"))]
-    pub(crate) fn inbox_room(&self, route: &Route, uncommitted: usize) -> Room {
+    pub(crate) fn inbox_room(&self, route: &Route, uncommitted: Uncommitted) -> Room {
         self.dispatcher.room_of_sole_sender(route, uncommitted)
     }
 

@@ -167,7 +167,7 @@ async fn discard(
     let sharding = &shard.engine.node.sharding;
     let is_hosted = match &parked.to.destination {
         Destination::Entities(name) => sharding.has_owner(name, &parked.to.key),
-        Destination::Sagas(_) | Destination::Cleanup => false,
+        Destination::Sagas(_) | Destination::Signals(_) | Destination::Cleanup => false,
     };
 
     let entry = shard.get(key.clone()).await?;

@@ -83,7 +83,8 @@ pub enum ProjectionAction {
     /// complete once the running handlers have returned, and their messages have been handled.
     Pause,
     /// Continues a paused projection, and retries a failing one at once. In exactly-once mode, it
-    /// also reads the offsets again, which is needed after the read model has been restored.
+    /// also reads the offsets again, which is needed after a read model of events has been
+    /// restored. One of states needs a rebuild instead.
     Resume,
     /// Starts again from the first event, or with all stored states. Pause the projection and clear
     /// its read model first. If the retention has deleted events, it is refused without

@@ -141,7 +141,9 @@ impl InboxTable for MemoryInbox {
         let mut size = 0;
         for (&id, (message, _)) in &state.rows {
             let is_wanted = || match filter {
-                Filter::Only(tag) => *tag == tag_of(message),
+                Filter::Only { tags, until } => {
+                    id.transaction <= until && tags.contains(&tag_of(message))
+                }
                 Filter::Except(tags) => !tags.contains(&tag_of(message)),
             };
             if !unread.contains(id.transaction) || !is_wanted() {

@@ -132,7 +132,7 @@ fn check_address(to: &Address) -> Result<(), CodecError> {
     check_len("key of a recipient", &to.key, MAX_KEY_LEN)?;
 
     match &to.destination {
-        Destination::Entities(name) | Destination::Sagas(name)
+        Destination::Entities(name) | Destination::Sagas(name) | Destination::Signals(name)
             if !name.starts_with("greenroom.") =>
         {
             check_len("name of a recipient", name, MAX_KEY_LEN)

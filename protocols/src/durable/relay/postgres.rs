@@ -20,7 +20,7 @@ const INSERTED_AT: &str = "floor(extract(epoch FROM inbox.inserted_at) * 1000)::
 
 impl Inbox {
     /// The SQL that creates the table `greenroom_inbox` and the function `greenroom_send(bytea)`.
-    /// A node runs it if the table is missing. Put it into a migration if the application can start
+    /// A node runs it if either is missing. Put it into a migration if the application can start
     /// before the first node, or if the nodes may not create tables.
     pub const SCHEMA_SQL: &str = include_str!("inbox.sql");
 
@@ -52,7 +52,7 @@ impl PostgresInbox {
     /// table is empty.
     fn read_sql(&self, filter: Filter<'_>) -> String {
         let comparison = match filter {
-            Filter::Only(_) => "= ANY",
+            Filter::Only { .. } => "= ANY",
             Filter::Except(_) => "<> ALL",
         };
         // One row more than a page shows where the next one begins.
@@ -60,7 +60,8 @@ impl PostgresInbox {
         let select = |transactions| {
             format!(
                 "SELECT transaction_id, number, {INSERTED_AT} AS inserted_at, message
-                FROM {} AS inbox WHERE {transactions} AND substr(message, 2, 8) {comparison} ($3)
+                FROM {} AS inbox WHERE {transactions} AND transaction_id <= $4
+                    AND substr(message, 2, 8) {comparison} ($3)
                 ORDER BY transaction_id, number LIMIT {limit}",
                 self.name
             )
@@ -92,11 +93,19 @@ impl PostgresInbox {
 impl InboxTable for PostgresInbox {
     fn create(&self) -> BoxFuture<'_, Result<(), Failure>> {
         Box::pin(async move {
-            // A pool of its own, so that only the node that takes the rows keeps a connection.
-            let pool = PostgresPool::open(&self.postgres, 1, LOCK_TIMEOUT).await?;
-            Ok(pool
+            self.pool.create_schema(&self.postgres).await?;
+            self.pool
                 .create_table("greenroom_inbox", Inbox::SCHEMA_SQL)
-                .await?)
+                .await?;
+            self.pool
+                .create_function("greenroom_send(bytea)", Inbox::SCHEMA_SQL)
+                .await?;
+
+            // A role without the privileges must fail now, and not at the first row.
+            self.delete(&[]).await?;
+            // Only the node that takes the rows needs a connection.
+            self.pool.close_idle();
+            Ok(())
         })
     }
 
@@ -107,14 +116,15 @@ impl InboxTable for PostgresInbox {
     ) -> BoxFuture<'a, Result<Page, Failure>> {
         Box::pin(async move {
             let earlier: Vec<i64> = unread.earlier.iter().copied().collect();
-            let tags = match filter {
-                Filter::Only(tag) => std::slice::from_ref(tag),
-                Filter::Except(tags) => tags,
+            let (tags, until) = match filter {
+                Filter::Only { tags, until } => (tags, until),
+                Filter::Except(tags) => (tags, i64::MAX),
             };
-            let parameters: [(&(dyn ToSql + Sync), Type); 3] = [
+            let parameters: [(&(dyn ToSql + Sync), Type); 4] = [
                 (&unread.from, Type::INT8),
                 (&earlier, Type::INT8_ARRAY),
                 (&tags, Type::BYTEA_ARRAY),
+                (&until, Type::INT8),
             ];
             let sql = self.read_sql(filter);
             let page = self.pool.call(&sql, &parameters, Duration::ZERO).await?;

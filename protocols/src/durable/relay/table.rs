@@ -51,7 +51,11 @@ pub(super) struct Row {
 
 #[derive(Clone, Copy)]
 pub(super) enum Filter<'a> {
-    Only(&'a RecipientTag),
+    /// The rows for these recipients, of the transactions up to and including `until`.
+    Only {
+        tags: &'a [RecipientTag],
+        until: i64,
+    },
     Except(&'a [RecipientTag]),
 }
 
@@ -96,30 +100,29 @@ impl Unread {
         transaction >= self.from || self.earlier.contains(&transaction)
     }
 
-    /// Removes the transactions whose rows have all been in `page`.
-    pub(super) fn advance(&mut self, page: &Page) {
+    /// Removes the transactions before `next`, or all without it, except those that were
+    /// `invisible`.
+    pub(super) fn advance(&mut self, next: Option<i64>, invisible: &Self) {
         // The IDs have fallen, so the database has been restored.
-        if page.invisible.from < self.from {
+        if invisible.from < self.from {
             *self = Self::default();
             return;
         }
 
-        let end = page.next.unwrap_or(i64::MAX).min(page.invisible.from);
-        let is_open = |transaction: &i64| page.invisible.contains(*transaction);
+        let end = next.unwrap_or(i64::MAX).min(invisible.from);
         self.earlier
-            .retain(|transaction| *transaction >= end || is_open(transaction));
+            .retain(|transaction| *transaction >= end || invisible.contains(*transaction));
 
         if self.from < end {
-            self.earlier
-                .extend(page.invisible.earlier.range(self.from..end));
+            self.earlier.extend(invisible.earlier.range(self.from..end));
             self.from = end;
         }
     }
 
-    /// Adds the transactions of `other`.
-    pub(super) fn merge(&mut self, other: Self) {
+    pub(super) fn union(mut self, other: Self) -> Self {
         self.from = self.from.min(other.from);
         self.earlier.extend(other.earlier);
         self.earlier.retain(|transaction| *transaction < self.from);
+        self
     }
 }

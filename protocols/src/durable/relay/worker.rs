@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::message::{RecipientTag, decode_row, tag_of};
 use super::sender::InvalidRow;
 use super::table::{Backlog, Filter, InboxTable, Page, Row, RowId, Unread};
-use crate::durable::delivery::dispatcher::Room;
+use crate::durable::delivery::dispatcher::{Room, Uncommitted};
 use crate::durable::engine::BacklogLimit;
 use crate::durable::handle::{OwnedShard, SharedEngine};
 use crate::durable::shard::commit::Commit;
@@ -162,46 +162,60 @@ impl Relay {
         }
 
         self.take(shard, batch).await?;
-        unread.advance(&page);
+        unread.advance(page.next, &page.invisible);
         Ok(remaining)
     }
 
-    /// Takes a page for each recipient that was full and has room again.
+    /// Takes a page of the rows that were left for full recipients, of those that have room again.
     async fn refill(
         &self,
         shard: &OwnedShard,
         progress: &mut Progress,
     ) -> Result<Remaining, Refusal> {
-        let mut remaining = Remaining::Nothing;
-        for (tag, mut recipient) in std::mem::take(&mut progress.full) {
-            let mut batch = Batch::default();
-            if batch.room_for(shard, &recipient.to) != Room::Available {
-                progress.full.insert(tag, recipient);
-                continue;
-            }
+        let mut batch = Batch::default();
+        let has_room = |_: &_, recipient: &mut FullRecipient| {
+            batch.room_for(shard, &recipient.to) == Room::Available
+        };
+        let ready: BTreeMap<_, _> = progress.full.extract_if(.., has_room).collect();
+        let unread = ready.values().map(|recipient| recipient.unread.clone());
+        let Some(unread) = unread.reduce(Unread::union) else {
+            return Ok(Remaining::Nothing);
+        };
 
-            let mut page = self.read(&recipient.unread, Filter::Only(&tag)).await?;
-            for row in &page.rows {
-                let (to, body) = message_of(row)?;
-                if batch.room_for(shard, &to) != Room::Available {
-                    break;
-                }
+        // The later transactions have not been read for anyone.
+        let until = progress.unread.from;
+        let tags: Vec<_> = ready.keys().cloned().collect();
+        let page = self
+            .read(&unread, Filter::Only { tags: &tags, until })
+            .await?;
+
+        // The first transaction that is left, for each recipient that fills up again.
+        let mut left = BTreeMap::<_, i64>::new();
+        for row in &page.rows {
+            let tag = tag_of(&row.message);
+            let (to, body) = message_of(row)?;
+            if let Some(first) = left.get_mut(&tag) {
+                *first = row.id.transaction.min(*first);
+            } else if batch.room_for(shard, &to) == Room::Available {
                 batch.add(shard, row.id, to, body);
-            }
-
-            if batch.rows.len() == page.rows.len() {
-                remaining = remaining.max(page.remaining());
-            }
-            page.truncate(batch.rows.len());
-            self.take(shard, batch).await?;
-            recipient.unread.advance(&page);
-
-            match page.remaining() {
-                Remaining::Nothing => progress.unread.merge(recipient.unread),
-                Remaining::MoreRows => _ = progress.full.insert(tag, recipient),
+            } else {
+                left.insert(tag, row.id.transaction);
             }
         }
-        Ok(remaining)
+        self.take(shard, batch).await?;
+
+        for (tag, mut recipient) in ready {
+            let next = left.get(&tag).copied().into_iter().chain(page.next).min();
+            recipient
+                .unread
+                .advance(next.or(Some(until)), &page.invisible);
+            if next.is_some() {
+                progress.full.insert(tag, recipient);
+            } else {
+                progress.unread = recipient.unread.union(std::mem::take(&mut progress.unread));
+            }
+        }
+        Ok(page.remaining())
     }
 
     async fn read(&self, unread: &Unread, filter: Filter<'_>) -> Result<Page, Refusal> {
@@ -278,7 +292,10 @@ impl Batch {
             to: to.clone(),
             timer: None,
         };
-        let uncommitted = self.counts.get(to).copied().unwrap_or(0);
+        let uncommitted = Uncommitted {
+            on_route: self.counts.get(to).copied().unwrap_or(0),
+            total: self.rows.len(),
+        };
         shard
             .engine
             .read(|engine| engine.inbox_room(&route, uncommitted))

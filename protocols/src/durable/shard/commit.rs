@@ -7,8 +7,7 @@ use std::time::Duration;
 use super::feed::{Content, Item};
 use super::queue::{Pending, Route, dispatchable};
 use crate::durable::store::records::{
-    Address, CallId, FeedEntry, Position, Queued, ShardKey, StoredSignal, TailEntry, Trim, encode,
-    encode_into,
+    Address, CallId, FeedEntry, Position, Queued, ShardKey, TailEntry, Trim, encode, encode_into,
 };
 use crate::durable::store::task_records::{StoredTask, TaskSummary};
 
@@ -120,9 +119,8 @@ impl Commit {
         entry: Queued,
     ) -> Position {
         self.enqueue(position, encode(&entry));
-        if let Queued::Message { to, body, .. } = &entry
+        if let Queued::Message { to, .. } = &entry
             && let Some(mark) = to.start_mark(position)
-            && StoredSignal::decode(&body.payload).is_none()
         {
             self.put(mark, Vec::new());
         }

@@ -105,10 +105,12 @@ impl Sender {
 
         let key = &batch.link.to.key;
         match &batch.link.to.destination {
-            Destination::Sagas(name) => match self.router.sagas(name) {
-                Some(sagas) => sagas.deliver(self.engine.name(), key, channels).await,
-                None => Err(Refusal::failed(sagas_not_started(name))),
-            },
+            Destination::Sagas(name) | Destination::Signals(name) => {
+                match self.router.sagas(name) {
+                    Some(sagas) => sagas.deliver(self.engine.name(), key, channels).await,
+                    None => Err(Refusal::failed(sagas_not_started(name))),
+                }
+            }
             Destination::Cleanup => clean_up(&self.engine, &self.router, key, channels).await,
             Destination::Entities(name) if !self.engine.node.sharding.has_owner(name, key) => {
                 Err(Refusal::failed(format_args!(

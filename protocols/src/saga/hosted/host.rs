@@ -279,10 +279,20 @@ impl SagaHost {
     ) -> Result<(), SagaError> {
         let StoredSignal { name, value } = signal.map_err(SagaError::Input)?;
         let signal = Action::Signal(name, value);
-        let sent = self
-            .client
-            .ask(partition_of(id), id, signal, DELIVERY_TIMEOUT);
-        sent.await.map(drop)
+        let ask = |action| {
+            self.client
+                .ask(partition_of(id), id, action, DELIVERY_TIMEOUT)
+        };
+        match ask(signal.clone()).await {
+            Err(SagaError::NotFound(_)) => {}
+            answer => return answer.map(drop),
+        }
+
+        // It has overtaken the start, which may also have arrived just before this search.
+        if let Some(start) = self.client.undelivered_start(id).await? {
+            (self.start)(id.to_owned(), start).await?;
+        }
+        ask(signal).await.map(drop)
     }
 
     async fn wake(&self, id: &str, timer: Position) -> Result<(), SagaError> {

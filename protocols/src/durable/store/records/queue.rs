@@ -54,6 +54,9 @@ pub(crate) enum Destination {
     /// The cleanup of an entity's [inbox](crate::durable::workers::inbox). The body is the key of
     /// the record.
     Cleanup,
+    /// Sagas, for a [`StoredSignal`]. It has a channel of its own, so that one which is early does
+    /// not hold up the start.
+    Signals(Arc<str>),
 }
 
 /// The recipient of a message: an entity by its key, or a saga by its ID.
@@ -88,6 +91,7 @@ impl fmt::Display for Address {
         match &self.destination {
             Destination::Entities(name) => write!(f, "{name}/{}", self.key),
             Destination::Sagas(name) => write!(f, "saga {name}/{}", self.key),
+            Destination::Signals(name) => write!(f, "the signals of saga {name}/{}", self.key),
             Destination::Cleanup => write!(f, "the inbox of {}", self.key),
         }
     }
