@@ -34,8 +34,8 @@ async fn raft_commands_are_refused_on_etcd() {
     for (method, route, status, part) in [
         (Method::GET, "members", 200, "\"is_embedded\":false"),
         (Method::PUT, "voters/n1", 409, "only to the embedded Raft"),
-        (Method::DELETE, "members/n2", 409, "on etcd"),
-        (Method::PUT, "leader/n1", 409, "on etcd"),
+        (Method::DELETE, "members/n2", 409, "embedded Raft"),
+        (Method::PUT, "leader/n1", 409, "embedded Raft"),
         (Method::PUT, "drain", 200, "n1"),
         (Method::GET, "status", 200, "the node is drained"),
     ] {
