@@ -1,5 +1,6 @@
 //! Goodput and recovery of three nodes whose callers offer more than the CPUs can take.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,6 +10,7 @@ use greenroom::durable::CommandError;
 use greenroom::prelude::*;
 use greenroom_benches::{BoxError, clock};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -17,6 +19,8 @@ use crate::callers::TIMEOUT;
 use crate::ledger::{self, ACTIVE, Ledger, LedgerCalls as _};
 use crate::load::Outcomes;
 use crate::node::Request;
+use crate::process::NodeProcess;
+use crate::quota::Quota;
 use crate::report::{self, Row, row};
 use crate::testbed::{Layout, Testbed, pause};
 
@@ -24,6 +28,9 @@ const NODES: usize = 3;
 
 /// The number of callers that measure the capacity. Fewer make smaller batches, and get less.
 const CALLERS: u64 = 768;
+
+/// The CPUs of each node in the rounds with a quota.
+const QUOTA: f64 = 0.25;
 
 /// The loads during a burst and after it, as multiples of the capacity.
 const BURST_LOAD: f64 = 3.0;
@@ -66,32 +73,45 @@ pub struct Counts {
 
 pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
     let layouts = [Layout::new(NODES, 0), Layout::on_postgres_alone(NODES)];
-    report::rounds(options.rounds, &layouts, |layout| {
-        round(layout, options.seconds)
+    let quotas = [None, Some(QUOTA)];
+    let setups = quotas.map(|cpus| layouts.map(|layout| (layout, cpus)));
+    report::rounds(options.rounds, setups.as_flattened(), |(layout, cpus)| {
+        round(layout, cpus, options.seconds)
     })
 }
 
-/// Returns a text that changes with each election on PostgreSQL alone.
-fn terms(testbed: &Testbed) -> Option<String> {
-    let query = "SELECT sum(term) FROM greenroom_greenroom.greenroom_leaders";
-    Some(testbed.servers.first()?.query(query))
+/// Returns the leader and the term of each log, as each node sees them.
+fn leaders(testbed: &Testbed) -> Result<Vec<BTreeMap<String, Value>>, BoxError> {
+    let views = testbed.nodes.iter();
+    let views = views.map(|node| node.call(&Request::Leaders));
+    let views: Vec<BTreeMap<_, Value>> = views.collect::<Result<_, _>>()?;
+
+    if views[0].is_empty() || views[0].values().any(Value::is_null) {
+        return Err(format!("a leader is missing: {views:?}").into());
+    }
+    Ok(views)
 }
 
-fn round(layout: Layout, seconds: u64) -> Result<Row, BoxError> {
+fn round(layout: Layout, cpus: Option<f64>, seconds: u64) -> Result<Row, BoxError> {
     let duration = Duration::from_secs(seconds);
     let mut testbed = Testbed::start(layout)?;
-    testbed.load_for(1.0, CALLERS)?;
-    let capacity = testbed.load_for(seconds as f64 / 3.0, CALLERS)?.per_second;
+    let processes = testbed.nodes.iter().map(NodeProcess::pid).collect();
+    let quota = cpus.map(|cpus| Quota::start(processes, cpus));
 
     let owners = |testbed: &Testbed| testbed.nodes[0].call::<Vec<Option<String>>>(&Request::Owners);
     let owners_before = owners(&testbed)?;
-    let terms_before = terms(&testbed);
+    let leaders_before = leaders(&testbed)?;
+
+    testbed.load_for(1.0, CALLERS)?;
+    let capacity = testbed.load_for(seconds as f64 / 3.0, CALLERS)?.per_second;
+
     for node in &testbed.nodes {
         let capacity = capacity / NODES as f64;
         node.send(&Request::Burst(Burst { capacity, duration }))?;
     }
     let counts = testbed.nodes.iter().map(|node| node.receive());
     let counts: Vec<Counts> = counts.collect::<Result<_, _>>()?;
+    quota.map(Quota::end).transpose()?;
 
     let each = |field: fn(&Counts) -> &AtomicU64| {
         let fields = counts.iter().map(field);
@@ -103,10 +123,11 @@ fn round(layout: Layout, seconds: u64) -> Result<Row, BoxError> {
         failed: unknown,
     });
     testbed.verify()?;
-    if terms(&testbed) != terms_before {
+
+    // As columns, the median of the rounds could hide these.
+    if leaders(&testbed)? != leaders_before {
         return Err("the burst has caused an election".into());
     }
-    // As a column, the median of the rounds could hide it.
     if owners(&testbed)? != owners_before {
         return Err("the burst has moved shards".into());
     }
@@ -118,6 +139,7 @@ fn round(layout: Layout, seconds: u64) -> Result<Row, BoxError> {
 
     Ok(row! {
         "store": if layout.databases == 0 { "Embedded" } else { "PostgreSQL alone" },
+        "quota": cpus.map_or_else(|| "none".to_owned(), |cpus| format!("{cpus} CPU")),
         "capacity_per_s": capacity,
         "load": BURST_LOAD,
         "goodput_per_s": goodput,

@@ -19,6 +19,7 @@ mod node;
 mod overload;
 mod process;
 mod projection;
+mod quota;
 mod report;
 mod restate;
 mod sagas;

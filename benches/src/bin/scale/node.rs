@@ -32,6 +32,8 @@ pub enum Request {
     Readiness,
     /// Returns the owner of each shard.
     Owners,
+    /// Returns the leader and the term of each log.
+    Leaders,
     /// Returns the fields of [`Usage`].
     Usage,
     /// Returns the RSS, and the disk space of this directory.
@@ -142,6 +144,7 @@ impl Node {
                 let owners = cluster.inspect().await.shards.remove(Ledger::NAME);
                 json!(owners.unwrap_or_default())
             }
+            Request::Leaders => json!(cluster.inspect().await.logs),
             Request::Usage => {
                 let usage = Usage::now()?;
                 json!([usage.cpu_seconds, usage.written, usage.dirtied])

@@ -7,6 +7,7 @@ use std::time::Duration;
 use std::{env, thread};
 
 use greenroom_benches::BoxError;
+use rustix::process::Pid;
 use serde::de::DeserializeOwned;
 
 use crate::node::Request;
@@ -40,6 +41,10 @@ impl NodeProcess {
             child,
             answers,
         })
+    }
+
+    pub fn pid(&self) -> Pid {
+        Pid::from_child(&self.child)
     }
 
     pub fn send(&self, request: &Request) -> Result<(), BoxError> {
