@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::definition::Inbox;
 use super::message::{InboxMessage, tag_of};
-use super::table::{Backlog, Filter, InboxTable, PAGE_LEN, PAGE_SIZE, Page, Row, RowId, Unread};
+use super::table::{Backlog, Filter, InboxTable, Page, ROW_OVERHEAD, Row, RowId, Unread};
 
 /// The time that a deletion takes, so that a fault can come between a commit and its deletion.
 const DELETE_LATENCY: Duration = Duration::from_millis(5);
@@ -127,6 +127,7 @@ impl InboxTable for MemoryInbox {
         &'a self,
         unread: &'a Unread,
         filter: Filter<'a>,
+        max_size: usize,
     ) -> BoxFuture<'a, Result<Page, Failure>> {
         let state = self.0.lock();
         let mut page = Page {
@@ -150,8 +151,8 @@ impl InboxTable for MemoryInbox {
                 continue;
             }
 
-            size += message.len();
-            if page.rows.len() == PAGE_LEN || size > PAGE_SIZE {
+            size += ROW_OVERHEAD + message.len();
+            if size > max_size && !page.rows.is_empty() {
                 page.next = Some(id.transaction);
                 break;
             }

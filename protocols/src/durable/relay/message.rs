@@ -17,7 +17,7 @@ const FORMAT: u8 = 1;
 
 /// The most bytes of a row, which is the most that a saga accepts on every store. `inbox.sql` has
 /// the same number.
-pub(super) const MAX_ROW_SIZE: usize = 437_500;
+const MAX_ROW_SIZE: usize = 437_500;
 
 /// A hash of the address, by which SQL can select the rows of a recipient.
 pub(super) type RecipientTag = Vec<u8>;

@@ -7,7 +7,7 @@ use greenroom::Failure;
 use tokio_postgres::types::{ToSql, Type};
 
 use super::definition::Inbox;
-use super::table::{Backlog, Filter, InboxTable, PAGE_LEN, PAGE_SIZE, Page, Row, RowId, Unread};
+use super::table::{Backlog, Filter, InboxTable, Page, ROW_OVERHEAD, Row, RowId, Unread};
 use crate::postgres_client::{Postgres, PostgresPool};
 
 /// One for the rows, and one to count them.
@@ -50,13 +50,13 @@ struct PostgresInbox {
 impl PostgresInbox {
     /// Returns the statement for a page. It has one row, so that it shows its snapshot even if the
     /// table is empty.
-    fn read_sql(&self, filter: Filter<'_>) -> String {
+    fn read_sql(&self, filter: Filter<'_>, max_size: usize) -> String {
         let comparison = match filter {
             Filter::Only { .. } => "= ANY",
             Filter::Except(_) => "<> ALL",
         };
         // One row more than a page shows where the next one begins.
-        let limit = PAGE_LEN + 1;
+        let limit = max_size.div_ceil(ROW_OVERHEAD) + 1;
         let select = |transactions| {
             format!(
                 "SELECT transaction_id, number, {INSERTED_AT} AS inserted_at, message
@@ -81,8 +81,9 @@ impl PostgresInbox {
                 ARRAY(SELECT pg_snapshot_xip(pg_current_snapshot())::text::bigint) AS open
             FROM (
                 SELECT *, row_number() OVER page AS place,
-                    row_number() OVER page = 1 OR (row_number() OVER page <= {PAGE_LEN}
-                        AND sum(octet_length(message)) OVER page <= {PAGE_SIZE}) AS fits
+                    row_number() OVER page = 1
+                        OR sum({ROW_OVERHEAD} + octet_length(message)) OVER page <= {max_size}
+                        AS fits
                 FROM (({earlier}) UNION ALL ({later})) AS unread
                 WINDOW page AS (ORDER BY transaction_id, number ROWS UNBOUNDED PRECEDING)
             ) AS placed"
@@ -113,6 +114,7 @@ impl InboxTable for PostgresInbox {
         &'a self,
         unread: &'a Unread,
         filter: Filter<'a>,
+        max_size: usize,
     ) -> BoxFuture<'a, Result<Page, Failure>> {
         Box::pin(async move {
             let earlier: Vec<i64> = unread.earlier.iter().copied().collect();
@@ -126,7 +128,7 @@ impl InboxTable for PostgresInbox {
                 (&tags, Type::BYTEA_ARRAY),
                 (&until, Type::INT8),
             ];
-            let sql = self.read_sql(filter);
+            let sql = self.read_sql(filter, max_size);
             let page = self.pool.call(&sql, &parameters, Duration::ZERO).await?;
             // It can still have rows that were taken long ago.
             if page.try_get("is_standby")? {

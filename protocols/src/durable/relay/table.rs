@@ -7,24 +7,22 @@ use futures::future::BoxFuture;
 use greenroom::Failure;
 use serde::{Deserialize, Serialize};
 
-use super::message::{MAX_ROW_SIZE, RecipientTag};
+use super::message::RecipientTag;
 
-/// The most rows in a page.
-pub(super) const PAGE_LEN: usize = 1_024;
-
-/// The most bytes of the rows in a page. With their records, they fit into one commit of any store.
-pub(super) const PAGE_SIZE: usize = MAX_ROW_SIZE;
+/// The most bytes that the records of a row take in a commit, besides the row itself.
+pub(super) const ROW_OVERHEAD: usize = 512;
 
 pub(super) trait InboxTable: Send + Sync {
     /// Creates the table and its function, if they are missing.
     fn create(&self) -> BoxFuture<'_, Result<(), Failure>>;
 
     /// Returns the first committed rows that `unread` and `filter` select, in the order of their
-    /// IDs.
+    /// IDs. With a [`ROW_OVERHEAD`] each, they take up to `max_size` bytes, unless there is one.
     fn read<'a>(
         &'a self,
         unread: &'a Unread,
         filter: Filter<'a>,
+        max_size: usize,
     ) -> BoxFuture<'a, Result<Page, Failure>>;
 
     /// Deletes those of `rows` that exist, and returns once that is durable.

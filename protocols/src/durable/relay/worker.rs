@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::message::{RecipientTag, decode_row, tag_of};
 use super::sender::InvalidRow;
-use super::table::{Backlog, Filter, InboxTable, Page, Row, RowId, Unread};
+use super::table::{Backlog, Filter, InboxTable, Page, ROW_OVERHEAD, Row, RowId, Unread};
 use crate::durable::delivery::dispatcher::{Room, Uncommitted};
 use crate::durable::engine::BacklogLimit;
 use crate::durable::handle::{OwnedShard, SharedEngine};
@@ -219,7 +219,10 @@ impl Relay {
     }
 
     async fn read(&self, unread: &Unread, filter: Filter<'_>) -> Result<Page, Refusal> {
-        let mut page = in_time(self.table.read(unread, filter)).await?;
+        // A page fills a commit. The more rows a recipient gets at once, the less each one costs.
+        let max_size = self.engine.settings.max_commit_size() - ROW_OVERHEAD;
+        let mut page = in_time(self.table.read(unread, filter, max_size)).await?;
+
         // A transaction can get its ID early, and send only after another one has committed.
         page.rows.sort_by_key(|row| row.id.number);
         Ok(page)

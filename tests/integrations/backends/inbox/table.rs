@@ -136,7 +136,8 @@ async fn recreated_table_that_repeats_its_numbers_loses_no_row() {
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
 async fn pages_of_rows_for_a_full_recipient_keep_their_order_and_delay_no_other() {
-    const ROWS: i64 = 2_500;
+    // A page has about 5,500 of these rows.
+    const ROWS: i64 = 12_000;
 
     let (_server, client, node) = deploy().await;
     let list = || InboxMessage::send::<List>(&0);
@@ -150,7 +151,7 @@ async fn pages_of_rows_for_a_full_recipient_keep_their_order_and_delay_no_other(
 
     node.expect_rows(1, &[1]).await;
     let parked = node.wait_for_parked(1).await;
-    assert!(backlog(&client).await > 1_024);
+    assert!(backlog(&client).await > 10_000);
 
     node.is_repaired.store(true, Ordering::SeqCst);
     let runtime = node.cluster.entity_runtime().await.unwrap();
