@@ -1,19 +1,20 @@
 //! [`Activation`]: an entity in memory.
 
 use std::mem::take;
+use std::sync::Arc;
 
 use greenroom::codec::CodecError;
 use greenroom::panic::catch_panic;
 
 use super::followers::Followers;
 use super::instance::AnyInstance;
-use crate::durable::store::records::{Marks, digest};
+use crate::durable::store::records::{Inbox, Marks, digest};
 use crate::durable::wire::Refusal;
 
 /// The memory of an activation with its scope, besides the state.
 const FIXED_SIZE: usize = 512;
 
-/// The memory of a timer or a pending task, with a typical name.
+/// The memory of a timer, a pending task or a [`KnownSender`], with a typical name.
 const WORK_SIZE: usize = 96;
 
 /// How many times its encoded size a decoded state is taken to need. Text takes less, and many
@@ -31,7 +32,16 @@ pub(crate) struct Activation {
     /// The hash of the stored state, if it has no events.
     pub(super) digest: [u64; 2],
     pub(crate) followers: Followers,
+    /// Saves the next delivery from the same sender a read.
+    pub(super) last_sender: Option<Box<KnownSender>>,
     pub(super) size: Size,
+}
+
+/// A copy of the record of what an entity has handled of one sender.
+pub(super) struct KnownSender {
+    pub(super) entity_type: Arc<str>,
+    pub(super) key: Arc<str>,
+    pub(super) record: Inbox,
 }
 
 /// What is known about the memory of an activation.
@@ -41,7 +51,7 @@ pub(super) struct Size {
     state: usize,
     /// The size of the events since then, by which it may have grown.
     events: usize,
-    /// The number of timers and pending tasks.
+    /// The number of timers, pending tasks and known senders.
     work: usize,
 }
 
@@ -68,6 +78,7 @@ impl Activation {
             marks: Marks::default(),
             digest: [0; 2],
             followers: Followers::default(),
+            last_sender: None,
             size: Size::default(),
         })
     }
@@ -86,6 +97,7 @@ impl Activation {
     pub(super) fn measure(&mut self) {
         let scope = self.instance.scope();
         self.size.work = scope.timers.len() + scope.pending_tasks.len();
+        self.size.work += usize::from(self.last_sender.is_some());
 
         if self.size.events > self.size.state.max(MIN_UNMEASURED_SIZE) {
             let state = run_user_code(|| self.instance.encode_state());

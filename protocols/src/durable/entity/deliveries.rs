@@ -1,11 +1,13 @@
 //! How an [`EntityActor`] handles delivered messages and timers, and cleans up its inbox.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::OptionFuture;
+use futures::FutureExt;
 use tokio::time::Instant;
 
+use super::activation::KnownSender;
 use super::actor::EntityActor;
 use super::definition::Output;
 use super::execution::accept;
@@ -35,20 +37,13 @@ impl EntityActor {
             return Err(not_owned());
         }
 
-        // All reads start before the first one is awaited.
-        let mut reads = Vec::new();
-        for Messages { sender, messages } in channels {
-            let is_timer = messages.iter().all(|message| message.position.is_timer());
-            let key = (!is_timer).then(|| EntityKeys(&self.key).inbox(sender_type, sender));
-            reads.push(key.map(|key| read_inbox(&self.shard, key)));
-        }
-
+        let reads = self.read_senders(delivery);
         let limit = Duration::from_millis(*timeout);
         let mut receipts = Vec::new();
         let mut slice_end = None;
         for (Messages { sender, messages }, read) in channels.iter().zip(reads) {
-            let sender = SenderId::new(sender_type, sender);
-            let mut inbox = OptionFuture::from(read).await.transpose()?.flatten();
+            let sender_id = SenderId::new(sender_type, sender);
+            let mut inbox = read.await?;
             let mut receipt = Receipt::default();
 
             for message in messages {
@@ -71,7 +66,7 @@ impl EntityActor {
                     let handled = if message.position.is_timer() {
                         self.on_timer(message, limit).await
                     } else {
-                        self.on_message(sender, message, &mut inbox, limit).await
+                        self.on_message(sender_id, message, &mut inbox, limit).await
                     };
                     if let Err(refusal) = handled {
                         let refusal = self.host.registered.defer_stranded(command, refusal);
@@ -86,10 +81,54 @@ impl EntityActor {
                 }
             }
 
+            if receipt.refusal.is_none() {
+                self.remember_sender(sender_type, sender, inbox);
+            }
             receipts.push(receipt);
         }
 
         Ok(receipts)
+    }
+
+    /// Starts to read the record of each channel's sender, so that all share a call to the store.
+    fn read_senders(
+        &mut self,
+        delivery: &Delivery,
+    ) -> Vec<impl Future<Output = Result<Option<Inbox>, Refusal>> + use<>> {
+        // It is gone until a channel has ended well, so no error can leave an outdated copy.
+        let mut known = self.forget_sender();
+
+        let sender_type = &delivery.sender_type;
+        let read = |Messages { sender, messages }: &Messages| {
+            if messages.iter().all(|message| message.position.is_timer()) {
+                return ready(Ok(None)).left_future();
+            }
+
+            let is_same = |known: &mut Box<KnownSender>| {
+                known.entity_type == *sender_type && known.key == *sender
+            };
+            if let Some(known) = known.take_if(is_same) {
+                return ready(Ok(Some(known.record))).left_future();
+            }
+
+            let key = EntityKeys(&self.key).inbox(sender_type, sender);
+            read_inbox(&self.shard, key).right_future()
+        };
+        delivery.channels.iter().map(read).collect()
+    }
+
+    fn remember_sender(&mut self, entity_type: &Arc<str>, key: &Arc<str>, record: Option<Inbox>) {
+        if let Some((activation, record)) = self.activation.as_mut().zip(record) {
+            activation.last_sender = Some(Box::new(KnownSender {
+                entity_type: Arc::clone(entity_type),
+                key: Arc::clone(key),
+                record,
+            }));
+        }
+    }
+
+    fn forget_sender(&mut self) -> Option<Box<KnownSender>> {
+        self.activation.as_mut()?.last_sender.take()
     }
 
     /// Handles a message that `inbox`, the record of its sender, does not include.
@@ -185,6 +224,7 @@ impl EntityActor {
     pub(super) async fn on_cleanup(&mut self, cleanup: Cleanup) -> Result<(), Refusal> {
         self.enter().await?;
 
+        self.forget_sender();
         let commit = finish_cleanup(&self.shard, &self.key, cleanup).await?;
         self.commit_records(|_, records| {
             *records = commit;

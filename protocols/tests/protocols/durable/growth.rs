@@ -96,3 +96,31 @@ fn only_one_small_record_remains_of_a_deleted_entity() {
         assert!(sizes.iter().all(|size| *size <= max_size), "{sizes:?}");
     });
 }
+
+#[test]
+fn record_of_a_sender_is_removed_again_while_its_recipient_stays_in_memory() {
+    testkit::run(1, async |system| {
+        let store = Arc::new(CustomStore::default());
+        let runtime = start_sharded_runtime(&system, store.clone(), 1).await;
+        let config = DurableConfig::default()
+            .request_retention(MINUTE)
+            .passivate_after(60 * MINUTE);
+        runtime.start(config.clone(), |_| Sum).await.unwrap();
+        let carts = runtime.start(config, |_| Cart).await.unwrap();
+
+        let records_of_sender = || {
+            let has = |key: &[u8], part: &[u8]| key.windows(part.len()).any(|bytes| bytes == part);
+            let keys = store.records().into_keys();
+            keys.filter(|key| has(key, b"all") && has(key, b"sender"))
+                .count()
+        };
+        for _ in 0..2 {
+            carts.get("sender").put(1).await.unwrap();
+            sleep(MINUTE / 2).await;
+            assert_eq!(records_of_sender(), 1);
+
+            sleep(3 * MINUTE).await;
+            assert_eq!(records_of_sender(), 0);
+        }
+    });
+}
