@@ -15,7 +15,7 @@ use greenroom::durable::{
 use greenroom::prelude::*;
 use greenroom::testkit::{SimulatedCluster, Simulation};
 use parking_lot::Mutex;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::ledger::{Note, NoteCalls as _, assert_error, ms, restart, shards};
 
@@ -312,6 +312,29 @@ fn feed_does_not_grow_with_a_projection_of_either_mode() {
             assert!(status.deleted > 1_500, "{status:?}");
         });
     }
+}
+
+#[test]
+fn busy_entity_is_projected_once_for_several_changes_and_a_quiet_one_at_once() {
+    simulate(1, DurableConfig::default(), &[], async |sim, log| {
+        let projection = log.projection(ms(0));
+        let start = async move |node: &Node| node.cluster.project(projection).await;
+        sim.call(0, start).await.unwrap().unwrap();
+        sim.settle().await;
+
+        write(sim, 1, 7).await;
+        sleep(ms(5)).await;
+        assert_eq!(log.values(), Values::from([(1, 7)]));
+
+        let start = Instant::now();
+        let expected = load(sim, 2, |_| 201, ms(1)).await;
+        let intervals = start.elapsed().as_millis() as usize / 25;
+        sim.settle().await;
+
+        assert_eq!(log.values(), expected);
+        let items = log.0.lock().len();
+        assert!(items <= 2 * intervals + 10, "{items} in {intervals}");
+    });
 }
 
 #[test]

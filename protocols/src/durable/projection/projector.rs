@@ -9,10 +9,11 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::OptionFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use greenroom::panic::catch_panic;
 use greenroom::{ActorResult, Failure};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::definition::{Definition, Handler, Mode};
 use super::feed_reader::{read_contents, read_feed};
@@ -27,6 +28,10 @@ use crate::durable::workers::waiting::{Woken, next_event};
 /// How long the progress of an at-least-once projection stays unsaved, unless it fills a batch.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The shortest time between two wake-ups for changed states. Under load, a round then has several
+/// items instead of one, and a busy entity is handled once for several of its changes.
+const STATES_INTERVAL: Duration = Duration::from_millis(25);
+
 pub(super) struct Projector {
     pub(super) engine: Arc<SharedEngine>,
     pub(super) definition: Arc<Definition>,
@@ -40,6 +45,7 @@ impl Projector {
         let mut running = FuturesUnordered::new();
         let mut last_shard = 0;
         let mut save_at = None;
+        let mut quiet_until = None;
 
         loop {
             let changed = self.engine.woken(Wakeup::Projectors(self.partition));
@@ -66,18 +72,24 @@ impl Projector {
             // Without room, the next plan follows the end of a round.
             let has_room = running.len() < concurrency;
             let changed = async {
-                if has_room {
-                    changed.await
-                } else {
-                    pending().await
+                if !has_room {
+                    return pending().await;
                 }
+                OptionFuture::from(quiet_until.map(sleep_until)).await;
+                changed.await;
             };
             let wake_at = retry_at.into_iter().chain(save_at).min();
             let wake_at = wake_at.and_then(|uptime| self.engine.instant_of(uptime));
-            if let Woken::Job(()) = next_event(&mut running, changed, wake_at).await {
-                // One plan serves all the rounds that end without waiting.
-                while running.next().now_or_never().flatten().is_some() {}
-                save_at.get_or_insert_with(|| self.engine.uptime() + SAVE_INTERVAL);
+            match next_event(&mut running, changed, wake_at).await {
+                Woken::Job(()) => {
+                    // One plan serves all the rounds that end without waiting.
+                    while running.next().now_or_never().flatten().is_some() {}
+                    save_at.get_or_insert_with(|| self.engine.uptime() + SAVE_INTERVAL);
+                }
+                Woken::Signal(()) if self.definition.kind == FeedKind::States => {
+                    quiet_until = Some(Instant::now() + STATES_INTERVAL);
+                }
+                Woken::Signal(()) | Woken::Timeout => {}
             }
         }
     }
