@@ -107,9 +107,11 @@ impl Policy {
             PolicySpec::LeasedRateLimit(limiter) => Self::LeasedRateLimit(limiter.clone()),
             PolicySpec::Bulkhead(config) => Self::Bulkhead(Bulkhead::new(config)?),
             PolicySpec::LoadShed(config) => {
-                Self::LoadShed(Arc::new(LoadShedder::new(config, seed)?))
+                Self::LoadShed(Arc::new(LoadShedder::with_seed(config, seed)?))
             }
-            PolicySpec::Throttle(config) => Self::Throttle(Arc::new(Throttle::new(*config, seed)?)),
+            PolicySpec::Throttle(config) => {
+                Self::Throttle(Arc::new(Throttle::with_seed(*config, seed)?))
+            }
             PolicySpec::Adaptive(config) => {
                 Self::Adaptive(Arc::new(AdaptiveLimiter::new(*config)?))
             }

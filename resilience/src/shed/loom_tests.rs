@@ -11,7 +11,7 @@ use super::{Criticality, LoadShedder, LoadShedderConfig};
 fn concurrent_acquire_respects_limit_and_release_frees_permit() {
     loom::model(|| {
         let config = LoadShedderConfig::in_flight(1);
-        let shedder = Arc::new(LoadShedder::new(&config, 7).expect("valid config"));
+        let shedder = Arc::new(LoadShedder::with_seed(&config, 7).expect("valid config"));
         let try_acquire = |shedder: &LoadShedder| {
             let acquired = shedder.try_acquire(Criticality::CriticalPlus, Duration::ZERO);
             acquired.is_ok()

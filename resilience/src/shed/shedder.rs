@@ -1,5 +1,6 @@
 //! [`LoadShedder`]: the thread-safe wrapper that runs the shedding strategies on tokio's clock.
 
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -54,7 +55,7 @@ pub enum ShedReason {
 ///
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> Result<(), greenroom_resilience::ConfigError> {
-/// let shedder = LoadShedder::new(&LoadShedderConfig::in_flight(10), 7)?;
+/// let shedder = LoadShedder::new(&LoadShedderConfig::in_flight(10))?;
 /// for _ in 0..8 {
 ///     shedder.try_acquire(Criticality::Critical, Duration::ZERO).expect("below the watermark");
 /// }
@@ -86,13 +87,26 @@ struct WatermarkSampler {
 }
 
 impl LoadShedder {
-    /// Creates a load shedder. `seed` determines which calls are shed while the utilization is
-    /// between the watermarks.
+    /// Creates a load shedder.
     ///
     /// # Errors
     ///
     /// Returns an error if `config` fails [`LoadShedderConfig::validate`].
-    pub fn new(config: &LoadShedderConfig, seed: u64) -> Result<Self, ConfigError> {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a shedder has no system; tests use `with_seed`"
+    )]
+    pub fn new(config: &LoadShedderConfig) -> Result<Self, ConfigError> {
+        Self::with_seed(config, RandomState::new().hash_one(()))
+    }
+
+    /// Creates a load shedder for a reproducible test. `seed` determines which calls are shed while
+    /// the utilization is between the watermarks.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if `config` fails [`LoadShedderConfig::validate`].
+    pub fn with_seed(config: &LoadShedderConfig, seed: u64) -> Result<Self, ConfigError> {
         config.validate()?;
         let sampler = || WatermarkSampler {
             watermarks: config.watermarks.unwrap_or_default(),
@@ -121,7 +135,7 @@ impl LoadShedder {
         config: &LoadShedderConfig,
         seed: u64,
     ) -> Result<Self, ConfigError> {
-        let mut shedder = Self::new(config, seed)?;
+        let mut shedder = Self::with_seed(config, seed)?;
         match (&self.0, &mut shedder.0, &config.signal) {
             (
                 Strategy::QueueDelay(clock, codel),

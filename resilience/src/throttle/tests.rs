@@ -247,12 +247,12 @@ fn invalid_config_is_rejected() {
 
     let empty = ThrottleConfig::default().window(ms(0));
     assert_eq!(empty.validate().unwrap_err().key(), "throttle.window");
-    assert!(Throttle::new(empty, 1).is_err());
+    assert!(Throttle::new(empty).is_err());
 }
 
 #[tokio::test(start_paused = true)]
 async fn shared_throttle_recovers_after_window() {
-    let throttle = Throttle::new(ThrottleConfig::default(), 1).expect("valid config");
+    let throttle = Throttle::with_seed(ThrottleConfig::default(), 1).expect("valid config");
     for _ in 0..1_000 {
         if let Ok(permit) = throttle.try_acquire(Critical) {
             throttle.record(permit, Classification::Refused);

@@ -1,5 +1,7 @@
 //! [`Throttle`]: the thread-safe wrapper that runs the state machine on tokio's clock.
 
+use std::hash::{BuildHasher, RandomState};
+
 use parking_lot::Mutex;
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
@@ -25,7 +27,7 @@ use crate::shed::Criticality;
 ///
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> Result<(), greenroom_resilience::ConfigError> {
-/// let throttle = Throttle::new(ThrottleConfig::default(), 7)?;
+/// let throttle = Throttle::with_seed(ThrottleConfig::default(), 7)?;
 /// let mut sent = 0;
 /// for _ in 0..1_000 {
 ///     if let Ok(permit) = throttle.try_acquire(Criticality::Critical) {
@@ -44,12 +46,25 @@ pub struct Throttle {
 }
 
 impl Throttle {
-    /// Creates a throttle with an empty window. `seed` determines which calls are rejected.
+    /// Creates a throttle with an empty window.
     ///
     /// # Errors
     ///
     /// Returns an error if `config` fails [`ThrottleConfig::validate`].
-    pub fn new(config: ThrottleConfig, seed: u64) -> Result<Self, ConfigError> {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a throttle has no system; tests use `with_seed`"
+    )]
+    pub fn new(config: ThrottleConfig) -> Result<Self, ConfigError> {
+        Self::with_seed(config, RandomState::new().hash_one(()))
+    }
+
+    /// Creates a throttle for a reproducible test. `seed` determines which calls are rejected.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if `config` fails [`ThrottleConfig::validate`].
+    pub fn with_seed(config: ThrottleConfig, seed: u64) -> Result<Self, ConfigError> {
         config.validate()?;
         let inner = (ThrottleCore::new(config), ChaCha8Rng::seed_from_u64(seed));
         Ok(Self {

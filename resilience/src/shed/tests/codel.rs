@@ -138,7 +138,7 @@ fn invalid_config_is_rejected() {
         error(LoadShedderConfig::in_flight(0)).key(),
         "load_shed.max_in_flight"
     );
-    assert!(LoadShedder::new(&LoadShedderConfig::in_flight(0), 1).is_err());
+    assert!(LoadShedder::new(&LoadShedderConfig::in_flight(0)).is_err());
 
     let by_count = LoadShedderConfig::in_flight;
     let by_delay = LoadShedderConfig::queue_delay;
@@ -157,7 +157,7 @@ fn invalid_config_is_rejected() {
 #[tokio::test(start_paused = true)]
 async fn calls_are_shed_after_delay_exceeds_target_for_interval() {
     let shedder =
-        LoadShedder::new(&LoadShedderConfig::queue_delay(ms(10)), 1).expect("valid config");
+        LoadShedder::with_seed(&LoadShedderConfig::queue_delay(ms(10)), 1).expect("valid config");
     for _ in 0..10 {
         assert_eq!(shedder.try_acquire(Critical, ms(50)), Ok(()));
         advance(ms(10)).await;

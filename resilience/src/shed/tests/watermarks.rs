@@ -87,7 +87,8 @@ fn invalid_or_inverted_watermarks_are_rejected() {
 
 #[test]
 fn last_permits_are_reserved_for_critical_calls() {
-    let shedder = LoadShedder::new(&LoadShedderConfig::in_flight(100), 1).expect("valid config");
+    let shedder =
+        LoadShedder::with_seed(&LoadShedderConfig::in_flight(100), 1).expect("valid config");
     let mut in_flight = 0;
     let in_flight_after = Criticality::ALL.map(|criticality| {
         let admitted = (0..1_000).filter(|_| shedder.try_acquire(criticality, ms(0)).is_ok());
@@ -115,7 +116,7 @@ fn in_flight_never_exceeds_limit() {
         config = config.watermarks(criticality, 2.0..=2.0);
     }
 
-    let shedder = LoadShedder::new(&config, 1).expect("valid config");
+    let shedder = LoadShedder::with_seed(&config, 1).expect("valid config");
     let admitted = (0..10).filter(|_| shedder.try_acquire(Critical, ms(0)).is_ok());
     assert_eq!(admitted.count(), 5);
 }
@@ -128,7 +129,7 @@ fn signal_is_read_on_every_call() {
     assert_eq!(signal, signal.clone());
     assert_ne!(signal, LoadShedderConfig::signal(|| 0.0));
 
-    let shedder = LoadShedder::new(&signal, 1).expect("valid config");
+    let shedder = LoadShedder::with_seed(&signal, 1).expect("valid config");
     let served = |at: u32| {
         percent.store(at, Ordering::Relaxed);
         Criticality::ALL.map(|criticality| shedder.try_acquire(criticality, ms(0)).is_ok())
