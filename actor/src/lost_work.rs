@@ -18,8 +18,8 @@ pub struct LostWork {
     pub dropped_messages: u64,
     /// The number of messages whose handler failed or was interrupted.
     pub failed_messages: u64,
-    /// The number of tasks that were canceled before they had returned their result.
-    pub canceled_tasks: u64,
+    /// The number of tasks that were cancelled before they had returned their result.
+    pub cancelled_tasks: u64,
     /// The hooks, `"stopping"` or `"stopped"`, that failed, timed out or were skipped.
     pub failed_hooks: Vec<&'static str>,
 }
@@ -29,7 +29,7 @@ impl fmt::Display for LostWork {
         let counts = [
             ("dropped messages", self.dropped_messages),
             ("failed messages", self.failed_messages),
-            ("canceled tasks", self.canceled_tasks),
+            ("cancelled tasks", self.cancelled_tasks),
         ];
         let counts = counts
             .into_iter()
@@ -50,7 +50,7 @@ impl fmt::Display for LostWork {
 pub(crate) enum Loss {
     DroppedMessage,
     FailedMessage,
-    CanceledTasks(usize),
+    CancelledTasks(usize),
     FailedHook(&'static str),
 }
 
@@ -88,14 +88,14 @@ impl Losses {
                 actor: actor.clone(),
                 dropped_messages: 0,
                 failed_messages: 0,
-                canceled_tasks: 0,
+                cancelled_tasks: 0,
                 failed_hooks: Vec::new(),
             });
 
         match loss {
             Loss::DroppedMessage => lost.dropped_messages += 1,
             Loss::FailedMessage => lost.failed_messages += 1,
-            Loss::CanceledTasks(count) => lost.canceled_tasks += count as u64,
+            Loss::CancelledTasks(count) => lost.cancelled_tasks += count as u64,
             // Several instances of the actor can fail in the same hook.
             Loss::FailedHook(hook) if lost.failed_hooks.contains(&hook) => {}
             Loss::FailedHook(hook) => lost.failed_hooks.push(hook),

@@ -106,7 +106,7 @@ pub fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
 /// `Task`, and returns `Result<T, StepError>`. It runs outside the mailbox and is retried.
 /// `CartTasks` has a method that starts each task, and `CartOutcomes` has one for each handler with
 /// an argument of the type `TaskOutcome<T>`: `ctx.run().charge(5).then().charged()`.
-/// The guide lists the arguments of `#[task]`.
+/// `docs/protocols/tasks.md` lists the arguments of `#[task]`.
 ///
 /// # Renames
 ///

@@ -362,6 +362,13 @@ impl<A: Actor> Context<A> {
     /// as it does a child. Watching the same actor again replaces the watch, so it is safe to call
     /// this from `started`.
     ///
+    /// A restart of this actor cancels its watches of the following actors, and discards their
+    /// notifications even if those are already queued:
+    ///
+    /// - Its children and their descendants. A passivation cancels these watches too.
+    /// - If it restarts together with siblings, also the descendants of those siblings, and the
+    ///   siblings in that group that are temporary.
+    ///
     /// A parent receives [`Signal::ChildStopped`] without watching its children.
     #[doc(alias = "monitor", alias = "DeathWatch")]
     pub fn watch<M: Send + 'static>(&mut self, other: &ActorRef<M>) {

@@ -104,9 +104,9 @@ impl Tasks {
     }
 
     pub(super) fn abort_all(&mut self, header: &CellHeader) {
-        let canceled = running(&mut self.awaited);
-        if canceled > 0 {
-            header.record_loss(Loss::CanceledTasks(canceled));
+        let cancelled = running(&mut self.awaited);
+        if cancelled > 0 {
+            header.record_loss(Loss::CancelledTasks(cancelled));
         }
 
         let tasks = std::mem::take(self);
@@ -127,9 +127,9 @@ fn poll_finished(tasks: &mut JoinSet<()>, cx: &mut task::Context<'_>) -> Poll<()
 }
 
 impl<A: Actor> Context<A> {
-    /// Runs `future` in a background task, concurrently with message handling. The task is canceled
-    /// when this instance stops, and a graceful stop does not wait for it. A panic in the task is
-    /// logged and does not fail the actor.
+    /// Runs `future` in a background task, concurrently with message handling. The task is
+    /// cancelled when this instance stops, and a graceful stop does not wait for it. A panic in the
+    /// task is logged and does not fail the actor.
     ///
     /// The task runs on the runtime's worker threads and must not block them. Use
     /// [`pipe_to_self`](Self::pipe_to_self) if the actor needs the result.

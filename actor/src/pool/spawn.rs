@@ -126,10 +126,17 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
         self
     }
 
-    /// Sets the supervision strategy for the workers. If a failure escalates and the pool's parent
-    /// restarts it, all workers restart and keep their queued messages.
+    /// Sets the supervision strategy for the workers. A failure that escalates fails the pool. If
+    /// the pool's parent then restarts it, all workers restart and keep their queued messages.
     ///
-    /// Default: a failed worker is restarted alone and for as long as it takes.
+    /// When a pool stops, restarts or shrinks, its workers stop concurrently, whatever the
+    /// strategy. So they do in a `one_for_all` or `rest_for_one` restart within the pool.
+    ///
+    /// Under `OnFailure::Stop`, a failed worker leaves the pool. With `Routing::by_key`, its keys
+    /// move to the other workers once it has terminated.
+    ///
+    /// Default: a failed worker is restarted alone and for as long as it takes, and keeps its
+    /// queued messages.
     pub fn supervision(mut self, strategy: Strategy) -> Self {
         self.spec.strategy = strategy;
         self

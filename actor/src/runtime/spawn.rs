@@ -277,7 +277,8 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
     /// failure. By default, it restarts an actor that has a factory, and terminates one from
     /// `spawn_value`.
     ///
-    /// Unlike awaiting the builder, this applies no backpressure to a loop of spawns.
+    /// Unlike awaiting the builder, this applies no backpressure to a loop of spawns. The builders
+    /// of pools and keyed actors have no such method, and must be awaited.
     ///
     /// # Errors
     ///

@@ -52,6 +52,9 @@ pub enum OnFailure {
     /// remaining ones.
     Stop,
     /// Fail the supervisor itself with the child's failure.
+    ///
+    /// If the supervisor is running a hook, that hook is canceled after the supervisor's stop grace
+    /// period. If the hook is `started`, the supervisor's start has failed.
     Escalate,
 }
 
@@ -169,6 +172,17 @@ impl Strategy {
     /// The children stop in reverse start order, and each may finish its current message within its
     /// stop grace period. They then start one at a time in their original order, so a `started`
     /// hook that hangs blocks the later children.
+    ///
+    /// A handler that is waiting for an actor that is down for the same restart could never finish,
+    /// so it is canceled immediately.
+    ///
+    /// A failure during such a group restart is handled at once. The children that the strategy
+    /// names for it join those that have yet to restart, and all of them stop and start in order. A
+    /// `started` hook that is waiting for the failed child is canceled, and runs again on a new
+    /// instance. If that hook belonged to a first start, `spawn` waits for the new instance.
+    ///
+    /// If a child fails while a group restart is about to stop it, the failure is only logged. It
+    /// does not reach [`on_failure`](Self::on_failure) or count toward the restart intensity.
     #[must_use]
     pub fn one_for_all() -> Self {
         Self::new(Scope::OneForAll)

@@ -29,7 +29,8 @@ use crate::tree::{AnyCell, stop_if_unreachable};
 ///
 /// There is no global state, so a process can run any number of systems. Dropping the handle does
 /// not stop the actors; call [`shutdown`](Self::shutdown) or [`stop`](Self::stop) to do that. A
-/// system that has neither a handle nor an actor left ends by itself.
+/// system that has neither a handle nor an actor left ends by itself. Its timer thread ends once
+/// its last handle, actor and reference are gone.
 ///
 /// ```
 /// # use greenroom::prelude::*;

@@ -209,7 +209,7 @@ async fn task_result_for_closed_mailbox_is_a_dead_letter_and_lost_work() {
     let error = system.shutdown().await.unwrap_err();
     assert_eq!(
         error.to_string(),
-        "actors lost work: /user/a (canceled tasks: 1)"
+        "actors lost work: /user/a (cancelled tasks: 1)"
     );
 
     sleep(ms(1)).await;

@@ -125,7 +125,7 @@ async fn shutdown_names_each_actor_with_the_counts_of_its_lost_work() {
     assert_eq!(
         error.to_string(),
         "actors lost work: /user/slow (dropped messages: 6), /user/stuck (dropped messages: 1, \
-         failed messages: 1, canceled tasks: 2, `stopped` did not complete)"
+         failed messages: 1, cancelled tasks: 2, `stopped` did not complete)"
     );
     assert_eq!(harness.count("slow worked"), 4);
 

@@ -127,7 +127,7 @@ impl Driver {
         assert!(error.abandoned.is_empty(), "{error}");
         for lost in &error.lost_work {
             assert_eq!(
-                (lost.failed_messages, lost.canceled_tasks),
+                (lost.failed_messages, lost.cancelled_tasks),
                 (0, 0),
                 "{lost}"
             );

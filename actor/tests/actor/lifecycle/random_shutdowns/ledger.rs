@@ -58,7 +58,7 @@ pub(super) struct Ticket {
 struct Losses {
     dropped_messages: u64,
     failed_messages: u64,
-    canceled_tasks: u64,
+    cancelled_tasks: u64,
     failed_hooks: BTreeSet<&'static str>,
 }
 
@@ -99,7 +99,7 @@ impl Ledger {
             let losses = actual.entry(node).or_default();
             losses.dropped_messages += lost.dropped_messages;
             losses.failed_messages += lost.failed_messages;
-            losses.canceled_tasks += lost.canceled_tasks;
+            losses.cancelled_tasks += lost.cancelled_tasks;
             losses.failed_hooks.extend(&lost.failed_hooks);
         }
 
@@ -116,7 +116,7 @@ impl Ledger {
             match stage {
                 Stage::Queued => losses.dropped_messages += 1,
                 Stage::Handling => losses.failed_messages += 1,
-                Stage::TaskRunning => losses.canceled_tasks += 1,
+                Stage::TaskRunning => losses.cancelled_tasks += 1,
                 Stage::TaskReturned => lost_results.push(*node),
                 Stage::HookOwed(hook) => _ = losses.failed_hooks.insert(hook),
                 Stage::Offered | Stage::Done => {}
@@ -125,10 +125,10 @@ impl Ledger {
 
         // A result counts once, as either. Only the runtime knows if it had reached the mailbox.
         for node in lost_results {
-            let canceled = actual.get(&node).map_or(0, |losses| losses.canceled_tasks);
+            let cancelled = actual.get(&node).map_or(0, |losses| losses.cancelled_tasks);
             let losses = expected.entry(node).or_default();
-            if losses.canceled_tasks < canceled {
-                losses.canceled_tasks += 1;
+            if losses.cancelled_tasks < cancelled {
+                losses.cancelled_tasks += 1;
             } else {
                 losses.dropped_messages += 1;
             }

@@ -32,7 +32,7 @@ fn shutdown_finishes_or_reports_all_accepted_work_under_random_faults() {
         ("shutdown with an error", seeds / 4),
         ("dropped message", seeds / 20),
         ("failed message", seeds / 20),
-        ("canceled task", seeds / 20),
+        ("cancelled task", seeds / 20),
         ("failed hook", seeds / 20),
         ("timeout", seeds / 100),
     ]);
@@ -85,7 +85,7 @@ async fn send_jobs(world: Arc<World>) {
     }
 }
 
-/// Lets all tasks run without advancing the clock. A canceled task is dropped a little later than
+/// Lets all tasks run without advancing the clock. A cancelled task is dropped a little later than
 /// its loss is recorded, and the start of the shutdown must not fall in between.
 async fn settle() {
     for _ in 0..200 {
@@ -131,8 +131,8 @@ fn check(world: &World, result: Result<(), ShutdownError>, elapsed: Duration) ->
             lost.iter().any(|lost| lost.failed_messages > 0),
         ),
         (
-            "canceled task",
-            lost.iter().any(|lost| lost.canceled_tasks > 0),
+            "cancelled task",
+            lost.iter().any(|lost| lost.cancelled_tasks > 0),
         ),
         (
             "failed hook",
