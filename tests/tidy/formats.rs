@@ -28,7 +28,14 @@ const EXCLUDED: [&str; 4] = ["/config/", "/testkit", "/fuzzing.rs", "/conformanc
 const NAMES: [&str; 4] = ["\"greenroom/", "\"greenroom.", "\"/v1/", "\"/peer/"];
 
 /// The marks of the constants that are tags in keys and records, or versions.
-const CONSTANTS: [&str; 5] = [": u8 =", "FORMAT:", "FORMAT_PREFIX:", "MAGIC:", "VERSION:"];
+const CONSTANTS: [&str; 6] = [
+    ": u8 =",
+    "CHECKSUM:",
+    "FORMAT:",
+    "FORMAT_PREFIX:",
+    "MAGIC:",
+    "VERSION:",
+];
 
 /// Reports the differences from the file. `GREENROOM_GOLDEN=write` adds lines, but removes none.
 pub(crate) fn check_declarations(sources: &[Source]) -> Vec<String> {

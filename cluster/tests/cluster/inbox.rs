@@ -111,7 +111,7 @@ fn simulate(
 }
 
 fn push(key: u64, row: u64) -> InboxMessage {
-    let message = InboxMessage::send::<List>(&key).push(row);
+    let message = InboxMessage::entity::<List>(&key).push(row);
     message.expect("it is small")
 }
 
@@ -239,7 +239,7 @@ fn open_transaction_holds_up_nobody_and_rows_outlast_an_outage_of_days() {
 
 /// Sends `len` rows behind a parked one, which are more than their recipient has room for.
 async fn park_and_retry(sim: &Sim, world: &World, len: u64) {
-    let list = || InboxMessage::send::<List>(&0);
+    let list = || InboxMessage::entity::<List>(&0);
     let held = (1..=len).map(|row| list().count(row));
     let messages = [list().jam()].into_iter().chain(held);
     world.commit(messages.map(|message| message.expect("it is small")));
@@ -288,7 +288,7 @@ fn many_full_recipients_leave_room_for_the_others_and_then_catch_up_in_order() {
     let config = |config: DurableConfig| config.max_attempts(u32::MAX).max_backlog(400);
     simulate(1, config, async |sim, world| {
         let keys = 1..=50;
-        let list = |key| InboxMessage::send::<List>(&key);
+        let list = |key| InboxMessage::entity::<List>(&key);
         world.commit(keys.clone().map(|key| list(key).jam().unwrap()));
         for row in 1..=60 {
             world.commit(keys.clone().map(|key| list(key).count(row).unwrap()));

@@ -34,7 +34,7 @@ async fn sign_up(State(pool): State<PgPool>, Json(form): Json<SignUp>) -> ApiRes
         .bind(&form.email)
         .fetch_one(&mut *transaction)
         .await?;
-    let begin = InboxMessage::send::<Onboarding>(&id).begin()?;
+    let begin = InboxMessage::entity::<Onboarding>(&id).begin()?;
     send(&mut transaction, &begin).await?;
 
     transaction.commit().await?;
@@ -48,7 +48,7 @@ async fn close(State(pool): State<PgPool>, Path(id): Path<i64>) -> ApiResult {
         .bind(id)
         .fetch_one(&mut *transaction)
         .await?;
-    let close = InboxMessage::send::<Onboarding>(&id).close()?;
+    let close = InboxMessage::entity::<Onboarding>(&id).close()?;
     send(&mut transaction, &close).await?;
 
     transaction.commit().await?;

@@ -99,3 +99,26 @@ impl<I> fmt::Debug for InboxSaga<I> {
         write!(f, "InboxSaga({}/{})", self.name, self.id)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn start_and_signal_of_format_1_keep_their_bytes() {
+        let saga = || InboxMessage::saga(SagaName::<u8>::new("a"), "k").version(2);
+
+        let start = saga().start(&7).unwrap();
+        assert_eq!(
+            start.as_bytes(),
+            b"\x01\x92\x52\x50\x7a\x0e\xdd\x87\xb2\x01\x01a\x01k\x06\x83\x62g1\x02\x07"
+        );
+
+        let signal = saga().signal(SagaSignal::new("s"), &9_u8).unwrap();
+        assert_eq!(
+            signal.as_bytes(),
+            b"\x01\x04\x46\x91\xa1\x5e\x7c\x87\xfe\x03\x01a\x01k\
+              \x0a\x00\x01s\x06\x83\x62g1\x02\x09"
+        );
+    }
+}

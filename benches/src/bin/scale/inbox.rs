@@ -145,7 +145,7 @@ impl Job {
 }
 
 fn message(number: u64) -> Result<InboxMessage, BoxError> {
-    let job = InboxMessage::send::<Job>(&ledger::key(number % ACTIVE));
+    let job = InboxMessage::entity::<Job>(&ledger::key(number % ACTIVE));
     Ok(job.work(number, ledger::event(number))?)
 }
 

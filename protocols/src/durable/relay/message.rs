@@ -41,7 +41,7 @@ const TAG_LEN: usize = 8;
 ///     }
 /// }
 ///
-/// let message = InboxMessage::send::<Account>("alice").deposit(500)?;
+/// let message = InboxMessage::entity::<Account>("alice").deposit(500)?;
 /// // With sqlx: `query("SELECT greenroom_send($1)").bind(message.as_bytes())`.
 /// # Ok::<_, Failure>(())
 /// ```
@@ -62,7 +62,7 @@ impl InboxMessage {
     /// result, which returns `Result<InboxMessage, CodecError>`.
     ///
     /// That fails if the key or the command cannot be encoded, or takes more than 437,500 bytes.
-    pub fn send<E: DurableEntity>(
+    pub fn entity<E: DurableEntity>(
         key: &(impl ToOwned<Owned = E::Key> + ?Sized),
     ) -> InboxCommand<E> {
         InboxCommand {

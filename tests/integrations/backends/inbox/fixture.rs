@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use greenroom::cluster::ClusterBuilder;
 use greenroom::durable::{
     Change, FeedItem, Inbox, InboxMessage, Projection, ProjectionTransaction,
 };
@@ -22,6 +23,9 @@ use crate::projections::fixture::{connect, server};
 use crate::shop::start;
 
 pub(super) const SEND: &str = "SELECT greenroom_send($1)";
+
+pub(super) const CREATE_LISTS: &str =
+    "CREATE TABLE lists (key bigint PRIMARY KEY, items bigint[] NOT NULL)";
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -94,15 +98,9 @@ impl Drop for Node {
 
 impl Node {
     pub(super) async fn start(server: &Server) -> Self {
+        let builder = builder(server);
         let url = server.connection_string();
-        let postgres = Postgres::new(&url).expect("a valid URL");
-        let builder = Cluster::builder().postgres(&url).toml(SETTINGS);
-        let inbox = Inbox::postgres(&postgres);
-        let inbox = inbox.configure(|config| config.max_attempts(1).max_backlog(2_000));
-        let projection = Projection::exactly_once("table", &postgres, project).batch_size(8);
 
-        let is_repaired = Arc::<AtomicBool>::default();
-        let shared = Arc::clone(&is_repaired);
         let (crash, crashed) = oneshot::channel();
         let (report, started) = oneshot::channel();
         let thread = thread::spawn(move || {
@@ -110,11 +108,7 @@ impl Node {
             let runtime = runtime.expect("create a runtime");
             runtime.block_on(async {
                 let cluster = start(builder).await;
-                let lists = cluster.durable(move |_| List(Arc::clone(&shared))).await;
-                let lists = lists.expect("the lists start");
-                cluster.project(projection).await.expect("it starts");
-                cluster.inbox(inbox).await.expect("the inbox starts");
-                let _ = report.send((cluster, lists));
+                let _ = report.send(Self::start_on(cluster, &url).await);
 
                 let _ = crashed.await;
             });
@@ -122,12 +116,30 @@ impl Node {
             runtime.shutdown_background();
         });
 
-        let (cluster, lists) = started.await.expect("the node starts");
+        let mut node = started.await.expect("the node starts");
+        node.thread = Some((crash, thread));
+        node
+    }
+
+    /// Starts the application on a running `cluster`. Dropping this node is no crash.
+    pub(super) async fn start_on(cluster: Cluster, url: &str) -> Self {
+        let postgres = Postgres::new(url).expect("a valid URL");
+        let inbox = Inbox::postgres(&postgres);
+        let inbox = inbox.configure(|config| config.max_attempts(1).max_backlog(2_000));
+        let projection = Projection::exactly_once("table", &postgres, project).batch_size(8);
+
+        let is_repaired = Arc::<AtomicBool>::default();
+        let shared = Arc::clone(&is_repaired);
+        let lists = cluster.durable(move |_| List(Arc::clone(&shared))).await;
+        let lists = lists.expect("the lists start");
+        cluster.project(projection).await.expect("it starts");
+        cluster.inbox(inbox).await.expect("the inbox starts");
+
         Self {
             cluster,
             lists,
             is_repaired,
-            thread: Some((crash, thread)),
+            thread: None,
         }
     }
 
@@ -153,17 +165,22 @@ impl Node {
     }
 }
 
+pub(super) fn builder(server: &Server) -> ClusterBuilder {
+    let url = server.connection_string();
+    Cluster::builder().postgres(&url).toml(SETTINGS)
+}
+
 /// Returns a server, a connection of the application, and a node.
 pub(super) async fn deploy() -> (Server, Client, Node) {
     let server = server();
-    server.psql("CREATE TABLE lists (key bigint PRIMARY KEY, items bigint[] NOT NULL)");
+    server.psql(CREATE_LISTS);
     let client = connect(&server.connection_string()).await;
     let node = Node::start(&server).await;
     (server, client, node)
 }
 
 pub(super) fn push(key: i64, row: i64) -> InboxMessage {
-    let message = InboxMessage::send::<List>(&key).push(row, String::new());
+    let message = InboxMessage::entity::<List>(&key).push(row, String::new());
     message.expect("it is small")
 }
 

@@ -44,7 +44,7 @@ async fn write(server: &Server, writer: i64, is_done: &Cell<bool>) -> Vec<(i64, 
         }
 
         if key >= LASTING && below(2) == 0 {
-            let erase = InboxMessage::send::<List>(&key).erase();
+            let erase = InboxMessage::entity::<List>(&key).erase();
             send(&client, &erase.expect("it is small")).await;
         }
 

@@ -1,5 +1,6 @@
 //! The inbox and projections of states, beside an application in PostgreSQL.
 
 mod fixture;
+mod formats;
 mod load;
 mod table;

@@ -27,7 +27,7 @@ async fn oversized_row_is_refused_and_undecodable_ones_are_parked() {
         client.execute(SEND, &[&row]).await.unwrap();
     }
 
-    let padded = |len| InboxMessage::send::<List>(&0).push(1, "x".repeat(len));
+    let padded = |len| InboxMessage::entity::<List>(&0).push(1, "x".repeat(len));
     let overhead = padded(400_000).unwrap().as_bytes().len() - 400_000;
     assert!(padded(LIMIT - overhead + 1).is_err());
     let largest = padded(LIMIT - overhead).unwrap();
@@ -140,7 +140,7 @@ async fn pages_of_rows_for_a_full_recipient_keep_their_order_and_delay_no_other(
     const ROWS: i64 = 12_000;
 
     let (_server, client, node) = deploy().await;
-    let list = || InboxMessage::send::<List>(&0);
+    let list = || InboxMessage::entity::<List>(&0);
     execute(&client, "BEGIN").await;
     send(&client, &list().jam().unwrap()).await;
     for row in 1..=ROWS {

@@ -195,3 +195,31 @@ impl From<CallId> for [u64; 3] {
         [id.session, id.deadline, id.number]
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cursor_keeps_its_bytes_at_each_stage_of_a_scan() {
+        let stages: [(_, &[u8]); 3] = [
+            (Some(""), b"\x02\xac\x02\x01\x01\x01e\x00\x00"),
+            (Some("k"), b"\x02\xac\x02\x01\x01\x01e\x00\x01k"),
+            (None, b"\x02\xac\x02\x01\x01\x01e\x00"),
+        ];
+
+        for (scanned, record) in stages {
+            let cursor = StoredCursor {
+                generation: 2,
+                offset: 300,
+                is_paused: true,
+                error: Some("e".to_owned()),
+                imported: None,
+                scanned: scanned.map(Arc::from),
+            };
+
+            assert_eq!(cursor.encode(), record);
+            assert_eq!(StoredCursor::decode(record).unwrap(), cursor);
+        }
+    }
+}
