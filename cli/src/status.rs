@@ -93,9 +93,9 @@ fn describe(status: &NodeStatus) -> String {
     let header = ["LOG", "LEADER", "TERM", "COMMIT", "VOTERS", "LEARNERS"];
     lines.push(table(header, logs));
 
-    let has_log = |name| status.logs.contains_key(name);
+    let has_log = |name| status.logs.get(name).is_some_and(|log| log.is_embedded);
     if has_log("greenroom.shards") && !has_log("greenroom.events") {
-        lines.push("only the voters store entities and sagas, and list their logs".to_owned());
+        lines.push("without PostgreSQL, only the voters store entities and sagas".to_owned());
     }
 
     if !status.singletons.is_empty() {

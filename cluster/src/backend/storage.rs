@@ -214,8 +214,8 @@ fn corruption(directory: &Path, store: Store, error: &StorageError) -> ClusterEr
     ClusterError::Corrupt {
         directory: directory.to_owned(),
         reason: format!(
-            "{error}; do not edit or delete single files; {remedy}; see \"Failure recovery\" in \
-             the operations guide"
+            "{error}; do not edit or delete single files; {remedy}; see the runbook \
+             \"Node failures\""
         ),
     }
 }
