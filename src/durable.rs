@@ -32,7 +32,8 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/protocols/durable.md` in the repository.
+//! The guide is `docs/protocols/durable.md` in the repository. It continues in
+//! `docs/protocols/tasks.md`, `docs/protocols/projections.md` and `docs/protocols/events.md`.
 
 #[cfg(feature = "postgres")]
 #[doc(inline)]

@@ -383,6 +383,10 @@ impl Cluster {
     /// are replicated, so a voter, or on etcd any other node, finishes its transactions if this
     /// node is down for 10 s.
     ///
+    /// That node runs a replacement for this coordinator. If there are more than 64 replacements,
+    /// the oldest are retired after an hour. A participant that was down for all that time and is
+    /// in doubt then needs an operator.
+    ///
     /// See `docs/protocols/two_phase.md`.
     ///
     /// # Errors

@@ -150,7 +150,7 @@ impl Cluster {
     /// Runs a projection for the shards that this node owns. Call it on each node that hosts the
     /// entities, after [`durable`](Self::durable).
     ///
-    /// See `docs/protocols/durable.md#projections`.
+    /// See `docs/protocols/projections.md`.
     ///
     /// # Errors
     ///

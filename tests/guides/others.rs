@@ -48,6 +48,9 @@ mod protocols_crdt {}
 #[doc = include_str!("../../docs/protocols/durable.md")]
 mod protocols_durable {}
 
+#[doc = include_str!("../../docs/protocols/events.md")]
+mod protocols_events {}
+
 #[doc = include_str!("../../docs/protocols/journal.md")]
 mod protocols_journal {}
 
@@ -69,6 +72,9 @@ mod protocols_pbft {}
 #[cfg(feature = "integrations")]
 #[doc = include_str!("../../docs/protocols/postgres.md")]
 mod protocols_postgres {}
+
+#[doc = include_str!("../../docs/protocols/projections.md")]
+mod protocols_projections {}
 
 #[doc = include_str!("../../docs/protocols/rate_limit.md")]
 mod protocols_rate_limit {}

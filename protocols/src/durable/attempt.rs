@@ -29,12 +29,31 @@ pub struct Task {
     pub name: String,
     /// 32 hexadecimal digits that are the same for all attempts, and that no other task has.
     ///
-    /// See `docs/protocols/tasks.md#after-a-restore`.
+    /// Keys differ between entities, between the tasks of one command, and between the ticks of a
+    /// timer. A request ID that is used again after its retention leads to new keys.
+    ///
+    /// After a restore, a command can run a second time. `docs/protocols/tasks.md#after-a-restore`
+    /// says which commands then give their work the same keys, and the keys of a saga's own steps
+    /// follow the same rules. Work is recognized the second time by these parts, and so is all that
+    /// it leads to:
+    ///
+    /// | Work | Is the same if it has the same |
+    /// | --- | --- |
+    /// | A task with a name | Method and name |
+    /// | A task without one, or a message | Method, recipient and arguments |
+    /// | A saga | ID |
+    /// | A timer | Name, and time if it is set with `Schedule::at` |
     pub idempotency_key: String,
     /// The number of the attempt, from 1. One that a crash or a shutdown has interrupted counts.
     pub attempt: u32,
     /// Whether the receiver may have seen the key: an earlier attempt has an unknown outcome, or a
     /// restore may have lost the record of one.
+    ///
+    /// After a restore, it is set for work that the lost cluster may have got to. That is work that
+    /// was due before an operator resumed the tasks, and work that follows from it so soon that the
+    /// lost cluster had the time for it too. The delays of timers and the durations of successful
+    /// attempts count toward that time, but retries do not. A call or a signal that arrives after
+    /// the resumption is never in doubt, even if a client repeats it.
     pub may_be_repeat: bool,
 }
 

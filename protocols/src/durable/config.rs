@@ -104,7 +104,7 @@ impl DurableConfig {
     /// until all projections have handled them. With a retention, a state cannot be rebuilt.
     /// Default: `None`, or forever.
     ///
-    /// See `docs/protocols/durable.md#history` and `docs/protocols/durable.md#rebuilding-a-state`.
+    /// See `docs/protocols/events.md#history` and `docs/protocols/events.md#rebuilding-a-state`.
     pub fn event_retention(mut self, duration: impl Into<Option<Duration>>) -> Self {
         self.event_retention = duration.into();
         self

@@ -63,6 +63,14 @@ pub struct NotAMember;
 /// [`down_after`](greenroom::remote::NodeBuilder::down_after) to `Duration::MAX`, or the remoting
 /// layer also marks peers down by its own timeout. The guide `docs/protocols/membership.md` has an
 /// example.
+///
+/// If two nodes have the same name, the second one is rejected and fails, and no event is reported.
+/// If it joined while the first was unreachable, the first fails instead, after
+/// [`MembershipEvent::NameConflict`] if it learns this by gossip.
+///
+/// If a node with another [`GossipConfig::cluster_name`] or gossip protocol version makes contact,
+/// both nodes report [`MembershipEvent::Refused`]. Nodes that differ in `NodeBuilder::cluster_name`
+/// (the setting `cluster.name`) cannot connect at all, so they report no event.
 #[derive(Clone)]
 #[doc(alias = "Cluster", alias = "SWIM")]
 pub struct Membership {

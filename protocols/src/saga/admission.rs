@@ -50,6 +50,18 @@ const MEAN_SAMPLES: u32 = 32;
 
 /// The settings of the admission control of [`Sagas`](super::Sagas) on one node.
 ///
+/// Each node admits a limited number of concurrent calls to `run` and `start`, and queues the
+/// others in arrival order. A call fails with [`SagaError::Overloaded`] at once if its expected
+/// wait exceeds [`target_wait`](Self::target_wait) or its deadline, and otherwise after waiting for
+/// [`max_wait`](Self::max_wait). It has then sent nothing.
+///
+/// `run` counts toward the limit until its saga finishes or only waits, even if the call is
+/// cancelled or its deadline passes, but for at most 10 s. `start` counts only until the saga is
+/// durable.
+///
+/// The limit rises by up to 8 per second while latency stays level. If steps are slow, raise the
+/// lower bound of [`concurrency`](Self::concurrency) to the rate of sagas times their duration.
+///
 /// See `docs/protocols/saga.md#overload`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]

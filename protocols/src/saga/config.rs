@@ -105,6 +105,10 @@ impl SagaConfig {
     /// Until then, repeating the ID returns the result; afterwards, it starts a new saga. It must
     /// exceed the time for which any client retries. Default: 24 hours, like the idempotency keys
     /// of payment APIs.
+    ///
+    /// The new saga has new idempotency keys. Both retention periods are those of the definition
+    /// when a saga finishes, and follow the wall clock. Finished sagas are on disk and in the
+    /// backups, however many there are.
     pub const fn retention(mut self, duration: Duration) -> Self {
         self.retention = duration;
         self
@@ -119,6 +123,8 @@ impl SagaConfig {
 
     /// Sets the most sagas in memory in the whole cluster, beyond which new ones are refused. Sagas
     /// that only wait do not count, and can wake up until there are twice as many. Default: 65,536.
+    ///
+    /// At twice this number, signals are refused too, and waits end late.
     pub const fn max_running(mut self, count: usize) -> Self {
         self.max_running = count;
         self

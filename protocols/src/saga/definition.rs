@@ -40,6 +40,9 @@ pub(super) type WaitFn<I> = Box<dyn Fn(&I) -> Duration + Send + Sync>;
 
 /// For how long a step sleeps or waits: a [`Duration`], or a closure that computes one from the
 /// saga's input, such as `|order: &Order| order.payment_term`.
+///
+/// Waits and deadlines follow the wall clock of the saga's node, with a resolution of 1 ms. Each
+/// keeps the end that it got when it started, even if the definition changes.
 pub trait WaitTime<I>: Send + Sync + 'static {
     /// Returns the time for a saga with `input`. A wait that has begun keeps its end.
     fn for_input(&self, input: &I) -> Duration;
@@ -298,6 +301,10 @@ impl<I, O> SagaDefinition<I, O> {
     /// A node that starts without the definition of an unfinished saga is not ready, and suspends
     /// that saga. Once the saga should run, it is logged as an error and reported as stuck. The
     /// others continue, until over twice [`SagaConfig::max_running`] are stuck in this way.
+    ///
+    /// The node that runs a saga's partition starts it with its own definition, whichever node has
+    /// submitted it. In a rolling deployment, the saga can then move to a node of the former
+    /// release. So register changed steps here one release before they become the current ones.
     #[must_use]
     pub fn with_previous_version(mut self, previous: Self) -> Self {
         self.inner.previous_versions.push(previous.inner);
@@ -312,6 +319,10 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     /// Raise the version for an [incompatible change](codec). The other values are converted by
     /// [`migrate_results`](Self::migrate_results). A definition that is used as a
     /// [`subsaga`](Self::subsaga) has the version and the hooks of the enclosing definition.
+    ///
+    /// An input that `migrate` cannot convert is refused, or suspends its saga if that has started.
+    /// A compatible change needs no new version, and a repeated start or signal is still recognized
+    /// after it.
     ///
     /// See `docs/protocols/saga.md#changing-inputs-and-results`.
     pub fn version(
@@ -331,6 +342,10 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     ///
     /// It is not called for `()`, nor for the reply of an entity, which has
     /// [its own hook](crate::durable::DurableEntity::migrate_reply).
+    ///
+    /// The hook runs for every reader: a step, a caller, or the entity that has started the saga.
+    /// A node that only has a client names the version and the hook with
+    /// [`Sagas::version`](super::Sagas::version).
     ///
     /// ```
     /// use greenroom::codec;

@@ -57,6 +57,17 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     /// `compensate` return a [`Call`] to the entity that they get, or a `Result` of one. An `Err`
     /// reply to `execute` refuses the step, and one to `compensate` is retried. The result of the
     /// step is the reply to `execute`.
+    ///
+    /// - A `Failure` or a panic of the handler is no reply, so the step is retried.
+    /// - A closure can return a [`StepError`] instead of a call, to refuse or to be retried. A call
+    ///   to another entity than the one that it gets is an error.
+    /// - While the entity is overloaded, the step waits, and uses up no attempts.
+    /// - The entity keeps the outcome of the step until the saga has finished, even if that takes
+    ///   months or the entity is deleted. The outcome is removed within
+    ///   `DurableConfig::request_retention` after that.
+    ///
+    /// A plain step that calls an entity with a request ID is no substitute. The ID expires, and
+    /// cannot tell a compensation whether there is anything to undo.
     pub fn compensatable_on<'a, E, R, U, C, D>(
         self,
         name: &str,

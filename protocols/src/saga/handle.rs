@@ -47,6 +47,12 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 ///
 /// Each saga runs on one node at a time, and on another one if that fails or leaves. All methods
 /// work on any node. The guide `docs/protocols/saga.md` has an example, and lists the guarantees.
+///
+/// After such a takeover, attempts that were in flight are repeated with the same idempotency keys.
+/// Failing steps keep their counts and delays, and a stuck compensation gets one more attempt.
+///
+/// The completion of a step waits up to 100 ms to share a write with that of a concurrent step,
+/// unless another step can start.
 #[doc(alias = "process manager", alias = "orchestrator", alias = "workflow")]
 pub struct Sagas<I, O = ()> {
     shared: Arc<Shared>,
@@ -80,7 +86,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static, O> Sagas<I, O> {
     /// `id` was used with a different input, and [`SagaError::Input`] if `id` exceeds 1 KiB,
     /// `input` is too large or the saga's node cannot decode it. Otherwise, it fails like
     /// [`cancel`](Self::cancel). See `docs/protocols/saga.md#overload` and
-    /// `docs/protocols/saga.md#limitations`.
+    /// `docs/protocols/saga.md#limits`.
     ///
     /// # Cancel safety
     ///
@@ -192,6 +198,10 @@ impl<I, O> Sagas<I, O> {
     /// has beaten its timeout. It is kept if the saga does not wait for it yet, or if an entity has
     /// only committed its start so far. A repeat with the same value has no effect and also returns
     /// `Ok`, for as long as the saga is retained.
+    ///
+    /// A saga takes one value for each signal, so another value is an error. A repeat learns
+    /// whether the signal or the timeout has won, even after the saga has finished. A signal that
+    /// has won does not keep the saga from being compensated for another reason.
     ///
     /// # Errors
     ///
@@ -323,6 +333,9 @@ impl<I, O> Sagas<I, O> {
 
     /// Retries the failed steps and the stuck compensations of the saga `id` now. Returns `false`
     /// if the saga does not exist or has finished.
+    ///
+    /// This also ends the delay of a [`retry_after`](super::StepError::retry_after) early. Such a
+    /// delay holds up neither the saga's deadline nor a cancellation.
     ///
     /// # Errors
     ///

@@ -179,6 +179,8 @@ impl<I> StepContext<I> {
     /// is compensated. A step with no other side effects therefore takes effect exactly once and
     /// needs no [`IdempotencyTable`](super::IdempotencyTable).
     ///
+    /// The record is kept forever, even after the retention of its saga.
+    ///
     /// # Panics
     ///
     /// Panics if `keyspace` is below 16 or is 255; those keyspaces are reserved. Also panics in a

@@ -19,8 +19,154 @@ pub(super) type RawLog = core::ParticipantLog<EndpointName>;
 /// transactions run concurrently. After an error, there are no further requests until
 /// [`recover`](Self::recover) has been called again.
 ///
-/// `docs/protocols/two_phase.md#a-resource-of-your-own` has an example. Test an implementation with
-/// `run_conformance_suite` (feature `testkit`).
+/// # Examples
+///
+/// With each request, a resource manager gets a [`ParticipantRecord`], which it stores in the same
+/// atomic write as the request's effect. This one keeps counters in a file, which it replaces at
+/// each change. `main` tests it with `run_conformance_suite` (feature `testkit`).
+///
+/// ```
+/// use std::collections::BTreeMap;
+/// use std::fs::{self, File};
+/// use std::io::{ErrorKind, Write};
+/// use std::path::PathBuf;
+///
+/// use greenroom::codec;
+/// use greenroom::prelude::*;
+/// use greenroom::two_phase::{
+///     Decision, NoVoteReason, ParticipantLog, ParticipantRecord, ResourceManager, TransactionId,
+///     Vote, run_conformance_suite,
+/// };
+/// use serde::{Deserialize, Serialize};
+/// use tokio::sync::Mutex;
+///
+/// type Counts = BTreeMap<String, i64>;
+///
+/// /// Adds an amount to the named counter, which must not become negative.
+/// #[derive(Serialize, Deserialize)]
+/// struct Add(String, i64);
+///
+/// #[derive(Default, Serialize, Deserialize)]
+/// struct Stock {
+///     log: ParticipantLog,
+///     counts: Counts,
+///     /// The new counts of each prepared transaction. These counters are locked.
+///     prepared: BTreeMap<TransactionId, Counts>,
+/// }
+///
+/// impl Stock {
+///     /// Returns the new values of the counters that `operations` use.
+///     fn execute(&self, operations: Vec<Add>) -> Result<Counts, NoVoteReason> {
+///         let mut changes = Counts::new();
+///         for Add(name, amount) in operations {
+///             if self.prepared.values().any(|locked| locked.contains_key(&name)) {
+///                 return Err(NoVoteReason::LockConflict);
+///             }
+///
+///             let stored = self.counts.get(&name).copied().unwrap_or_default();
+///             let count = changes.entry(name).or_insert(stored);
+///             *count += amount;
+///             if *count < 0 {
+///                 return Err(NoVoteReason::Declined("out of stock".to_owned()));
+///             }
+///         }
+///         Ok(changes)
+///     }
+/// }
+///
+/// struct StockFile {
+///     directory: PathBuf,
+///     stock: Mutex<Stock>,
+/// }
+///
+/// impl StockFile {
+///     /// Adds `record` to `stock`, and replaces the file atomically and durably.
+///     fn save(&self, stock: &mut Stock, record: &ParticipantRecord) -> ActorResult {
+///         stock.log.apply(record);
+///
+///         let mut file = File::create(self.directory.join("new"))?;
+///         file.write_all(&codec::encode(1, stock)?)?;
+///         file.sync_all()?;
+///
+///         fs::rename(self.directory.join("new"), self.directory.join("stock"))?;
+///         #[cfg(unix)]
+///         File::open(&self.directory)?.sync_all()?;
+///         Ok(())
+///     }
+/// }
+///
+/// impl ResourceManager for StockFile {
+///     type Operation = Add;
+///
+///     async fn recover(&self, _: &str) -> Result<ParticipantLog, Failure> {
+///         let mut stock = self.stock.lock().await;
+///         *stock = match fs::read(self.directory.join("stock")) {
+///             Ok(bytes) => codec::decode(&bytes, 1, |stored| stored.unsupported())?,
+///             Err(error) if error.kind() == ErrorKind::NotFound => Stock::default(),
+///             Err(error) => return Err(error.into()),
+///         };
+///         Ok(stock.log.clone())
+///     }
+///
+///     async fn prepare(
+///         &self,
+///         record: ParticipantRecord,
+///         adds: Vec<Add>,
+///     ) -> Result<Vote, Failure> {
+///         let mut stock = self.stock.lock().await;
+///         let changes = match stock.execute(adds) {
+///             Ok(changes) => changes,
+///             Err(reason) => return Ok(Vote::No(reason)),
+///         };
+///
+///         stock.prepared.insert(record.id().clone(), changes);
+///         self.save(&mut stock, &record)?;
+///         Ok(Vote::Yes)
+///     }
+///
+///     async fn finish(&self, record: ParticipantRecord, decision: Decision) -> ActorResult {
+///         let mut stock = self.stock.lock().await;
+///         let changes = stock.prepared.remove(record.id()).unwrap_or_default();
+///         if decision == Decision::Commit {
+///             stock.counts.extend(changes);
+///         }
+///         self.save(&mut stock, &record)
+///     }
+///
+///     async fn commit_one_phase(
+///         &self,
+///         record: ParticipantRecord,
+///         adds: Vec<Add>,
+///     ) -> Result<Vote, Failure> {
+///         let mut stock = self.stock.lock().await;
+///         let changes = match stock.execute(adds) {
+///             Ok(changes) => changes,
+///             Err(reason) => return Ok(Vote::No(reason)),
+///         };
+///
+///         stock.counts.extend(changes);
+///         self.save(&mut stock, &record)?;
+///         Ok(Vote::Yes)
+///     }
+/// }
+///
+/// #[tokio::main]
+/// async fn main() -> std::io::Result<()> {
+///     let directory = tempfile::tempdir()?;
+///     let open = async || StockFile {
+///         directory: directory.path().to_owned(),
+///         stock: Mutex::default(),
+///     };
+///     let add = |name: &str, amount| Add(name.to_owned(), amount);
+///     let count = async |file: &StockFile, name: &str| {
+///         let stock = file.stock.lock().await;
+///         stock.counts.get(name).copied().unwrap_or_default()
+///     };
+///
+///     run_conformance_suite(open, add, count).await;
+///     Ok(())
+/// }
+/// ```
 pub trait ResourceManager: Send + Sync + 'static {
     /// The type of the operations that transactions execute on this resource.
     type Operation: Serialize + DeserializeOwned + Send + 'static;

@@ -264,6 +264,12 @@ impl<E> CallError<E> {
 
     /// Returns why the retry policy made no further attempt. Returns `None` if it was not asked for
     /// one: the pipeline has no retry, the error is not a failure, or the request cannot be copied.
+    ///
+    /// The reason is also in this error's message. It is likewise reported by the error of a
+    /// guarded call, a [flattened](Self::flatten) `anyhow::Error`, an error of reqwest middleware,
+    /// and the source of a gRPC status. A `reqwest::Error` or a flattened `Box<dyn Error>` is
+    /// returned as it is, so that `is_timeout` and downcasts still work. Its reason is then only in
+    /// the pipeline's [events](super::Pipeline::subscribe).
     #[must_use]
     pub const fn give_up_reason(&self) -> Option<GiveUpReason> {
         match self {

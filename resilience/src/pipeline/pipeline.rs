@@ -157,6 +157,14 @@ impl Pipeline {
     /// [`fails_when`](PipelineBuilder::fails_when) says otherwise. To classify the results of one
     /// call differently, use [`call_builder`](Self::call_builder).
     ///
+    /// The pipeline finds its rule by the type of the error, which must be `'static`. An error that
+    /// borrows needs a classifier of its own:
+    /// `.call_builder().classify(Classification::from_result)`.
+    ///
+    /// A failed attempt's error is kept during the backoff, and dropped before the next attempt
+    /// runs. If it holds a scarce resource, such as a pooled connection, release that before
+    /// returning the error.
+    ///
     /// # Errors
     ///
     /// Returns a [`CallError`](super::CallError) with the last attempt's error or a policy's

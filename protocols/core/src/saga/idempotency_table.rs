@@ -12,6 +12,10 @@ use super::idempotency_key::IdempotencyKey;
 /// Persist the table in the same atomic write as the effects of the steps. The entries of sagas
 /// that have finished or are waiting are pruned automatically.
 ///
+/// The table therefore forgets the steps of a waiting saga. A later compensation still runs once,
+/// but must get the step's result from the saga, with `StepContext::output_of`. While very many
+/// sagas of a partition retry, the table keeps the entries of some that have finished in between.
+///
 /// ```
 /// use greenroom_protocols_core::saga::{IdempotencyKey, IdempotencyTable};
 ///

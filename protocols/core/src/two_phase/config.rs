@@ -49,6 +49,10 @@ impl TwoPhaseConfig {
     }
 
     /// Sets the protocol variant that the coordinator uses. Default: [`Presumption::Abort`].
+    ///
+    /// While a participant is not running, the coordinator keeps the commits that it has not
+    /// acknowledged. Under presumed commit, it keeps the aborts instead, including those of new
+    /// transactions. Both count toward [`max_in_flight`](Self::max_in_flight).
     pub const fn presumption(mut self, presumption: Presumption) -> Self {
         self.presumption = presumption;
         self

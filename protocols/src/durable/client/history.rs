@@ -40,7 +40,7 @@ impl<E: DurableEntity> DurableEntities<E> {
     ///
     /// It includes the events of all commands that have replied, and does not activate the entity.
     /// Numbers are missing where the retention has deleted events. See
-    /// `docs/protocols/durable.md#history`.
+    /// `docs/protocols/events.md#history`.
     ///
     /// # Errors
     ///

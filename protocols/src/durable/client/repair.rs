@@ -115,7 +115,7 @@ impl EntityRuntime {
     /// owns it. Its timers and tasks stay. Subscribers that are waiting for a change get the new
     /// state.
     ///
-    /// See `docs/protocols/durable.md#rebuilding-a-state`.
+    /// See `docs/protocols/events.md#rebuilding-a-state`.
     ///
     /// # Errors
     ///

@@ -259,6 +259,10 @@ impl<E: DurableEntity> EntityContext<E> {
     /// the entity itself, and a step of such a saga are logged as warnings instead of being
     /// handled. A command from anyone else finds a new entity.
     ///
+    /// Such a step counts as refused, or as done with the result `()` if it is retriable. A step
+    /// that the entity has done before its deletion cannot be compensated, so the saga gets stuck
+    /// there and is reported.
+    ///
     /// See `docs/protocols/durable.md#deletion`.
     ///
     /// The feed of the projections keeps the key and the time of each commit until the event

@@ -242,9 +242,10 @@ impl<E: DurableEntity> EntityContext<E> {
     /// leaks none, and the limits hold during a partition:
     ///
     /// - A node whose shard lease lapses stops polling its attempts. They continue if a renewal
-    ///   shows that their shards have not moved, and are otherwise dropped within one more lease
-    ///   duration. The service may still be working on their requests, and whatever an attempt has
-    ///   spawned keeps running meanwhile.
+    ///   shows that their shards have not moved, and their `attempt_timeout` includes the wait.
+    ///   They are dropped if the shards have moved, or if no renewal arrives within
+    ///   `sharding.lease_duration` after the node has noticed the lapse. The service may still be
+    ///   working on their requests, and whatever an attempt has spawned keeps running meanwhile.
     /// - A node that only cannot reach the granting node finishes its attempts, keeps their
     ///   permits, and starts no task that needs one.
     /// - After the granting node has changed, no such task starts until the owners of all shards
@@ -319,7 +320,7 @@ impl<E: DurableEntity> EntityContext<E> {
     /// [sagas](crate::saga::Sagas) `name`. The command fails if this node has not started them, or
     /// if `id` or `input` exceeds the limits.
     ///
-    /// See `docs/protocols/saga.md#limitations`.
+    /// See `docs/protocols/saga.md#limits`.
     ///
     /// The saga starts after the command has replied, and has no status until then, but a signal to
     /// it is kept. A repeated start is ignored only while the saga is retained. A start with the

@@ -37,7 +37,7 @@ pub(super) type Handler<T> =
     dyn Fn(T, &Item) -> Result<BoxFuture<'static, ActorResult>, CodecError> + Send + Sync;
 
 /// A handler for all events of the entity type `E`, such as one that builds a read model. See
-/// `docs/protocols/durable.md#projections` for an example and the guarantees.
+/// `docs/protocols/projections.md` for an example and the guarantees.
 ///
 /// If `E` has no events, the handler gets the latest [state](Change::State) of each entity, like a
 /// projection of durable state in Akka.
@@ -91,7 +91,7 @@ pub enum Change<Event, State = Infallible> {
     /// Earlier states and deletions may be skipped. A projection that is behind can get the same
     /// revision again, in any mode.
     ///
-    /// See `docs/protocols/durable.md#projections-of-states`.
+    /// See `docs/protocols/projections.md#projections-of-states`.
     State(State),
     /// It was deleted. Later events belong to a new entity.
     ///
@@ -167,8 +167,8 @@ impl<E: DurableEntity> Projection<E> {
     /// The handler can run again for an item, so it must have no other effects.
     ///
     /// If a message fails, it is retried and parked, and holds up the later items of its shard. See
-    /// `docs/protocols/durable.md#messages` for that, and `docs/protocols/durable.md#projections`
-    /// for an example.
+    /// `docs/protocols/durable.md#messages` for that, and `docs/protocols/projections.md` for an
+    /// example.
     pub fn to_entities(
         name: &str,
         handler: impl Fn(FeedItem<E>, &Outbox) -> ActorResult + Send + Sync + 'static,

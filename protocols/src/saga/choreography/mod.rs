@@ -58,6 +58,8 @@ pub(crate) const STEP_TYPE_PREFIX: &str = "greenroom.steps.";
 /// A step is retried indefinitely, until it completes or any step is refused. So of the settings,
 /// only `attempt_timeout`, `retention` and the backoff apply, which jitter shortens by up to half.
 ///
+/// Its steps cannot store records, and a finished saga leaves nothing behind after its retention.
+///
 /// ```no_run
 /// # use greenroom::prelude::*;
 /// # use greenroom::saga::SagaDefinition;
