@@ -10,8 +10,8 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 RESULTS = "benches/results/actors.json"
-OUTPUTS = ["README.md", "benches/README.md", "benches/services.md", "docs/compare.svg", "docs/savina.svg"]
-OUTPUTS += ["docs/overload.svg"]
+OUTPUTS = ["README.md", "benches/README.md", "benches/services.md"]
+OUTPUTS += [path.relative_to(ROOT) for path in ROOT.glob("docs/*.svg")]
 OUTPUTS += [path.relative_to(ROOT) for path in ROOT.glob("benches/results/*.json")]
 INPUTS = ["publish", "chart.css", "compare/Cargo.toml", "compare/Cargo.lock", "restate/package.json"]
 COMMIT = "git -c user.name=test -c user.email=test@example.com commit -q --allow-empty -m test"

@@ -24,6 +24,7 @@ mod report;
 mod restate;
 mod sagas;
 mod scale_out;
+mod soak;
 mod states;
 mod storage;
 mod tasks;
@@ -93,12 +94,17 @@ enum Command {
     Idle(cold::IdleOptions),
     /// CPU time per tick after many timers were consumed or cancelled, against the first ticks.
     Timers(cost::Options),
+    /// The memory, descriptors, store and p99 of a service over two hours of load and faults.
+    Soak(soak::Options),
     /// The latency of a command and of a restart, in virtual time.
     #[cfg(feature = "simulator")]
     Latency,
     /// Runs one node, which reads its requests from standard input.
     #[command(hide = true)]
     Serve { config: String },
+    /// Runs one node of the soak.
+    #[command(hide = true)]
+    Parcels,
     /// Runs one export or import.
     #[command(hide = true)]
     TransferStep(transfer::Step),
@@ -129,9 +135,13 @@ fn main() -> Result<(), BoxError> {
         Command::Cold(options) => ("cold", cold::run(&options)?),
         Command::Idle(options) => ("idle", cold::idle(&options)?),
         Command::Timers(options) => ("timers", cost::timers(&options)?),
+        Command::Soak(options) => ("soak", soak::run(&options)?),
         #[cfg(feature = "simulator")]
         Command::Latency => ("latency", latency::run()),
         Command::TransferStep(step) => return transfer::step(step),
+        Command::Parcels => {
+            return soak::parcels::serve().map_err(|error| format!("{error:#}").into());
+        }
         Command::Serve { config } => return node::serve(config),
     };
 
