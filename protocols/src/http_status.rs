@@ -15,7 +15,13 @@ fn respond(status: StatusCode, error: &dyn Error) -> Response {
     if status.is_client_error() {
         return (status, error.to_string()).into_response();
     }
-    tracing::debug!(%status, %error, "an HTTP request failed");
+
+    // The others come in floods during an overload or an outage, which the node reports by itself.
+    if status == StatusCode::INTERNAL_SERVER_ERROR {
+        tracing::error!(%status, %error, "an HTTP request failed");
+    } else {
+        tracing::debug!(%status, %error, "an HTTP request failed");
+    }
     (status, status.canonical_reason().unwrap_or_default()).into_response()
 }
 
@@ -40,7 +46,8 @@ fn respond_overloaded(retry_after: Duration, error: &dyn Error) -> Response {
 /// | `Unknown` | 504; repeating it is safe only with a request ID |
 /// | Any other | 500 |
 ///
-/// Only a 4xx response has the text of the error. The others are logged at level `DEBUG`.
+/// Only a 4xx response has the text of the error. That of a 500 is logged at level `ERROR`, and the
+/// others at `DEBUG`.
 impl IntoResponse for CommandError {
     fn into_response(self) -> Response {
         let status = match self {
@@ -68,7 +75,8 @@ impl IntoResponse for CommandError {
 /// | `Unavailable`, `Stopped`, `Suspended` | 503; repeating the request is safe |
 /// | Any other | 500 |
 ///
-/// Only a 4xx response has the text of the error. The others are logged at level `DEBUG`.
+/// Only a 4xx response has the text of the error. That of a 500 is logged at level `ERROR`, and the
+/// others at `DEBUG`.
 impl IntoResponse for SagaError {
     fn into_response(self) -> Response {
         let status = match self {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use axum::response::IntoResponse;
 use futures::future::join_all;
+use greenroom::codec::CodecError;
 use greenroom::durable::CommandError;
 use greenroom::prelude::*;
 use greenroom::testkit::ClusterFault::Partition;
@@ -14,8 +15,10 @@ use greenroom_protocols::saga::{
     AdmissionConfig, SagaDefinition, SagaError, Sagas, StepContext, StepError,
 };
 use greenroom_resilience::Deadline;
+use greenroom_support::logs::{Filter, Logs};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
+use tracing::Level;
 
 use crate::shop::{
     CounterCalls as _, Deployment, VOTERS, assert_contains, counters, simulation, start,
@@ -293,6 +296,19 @@ fn overload_becomes_a_503_with_retry_after() {
     let outage = CommandError::Unavailable("no quorum".to_owned()).into_response();
     assert_eq!(outage.status(), 503);
     assert!(!outage.headers().contains_key("retry-after"));
+}
+
+#[test]
+fn only_the_cause_of_a_500_is_logged_as_an_error() {
+    let logs = Logs::capture(Filter::AtLeast(Level::INFO));
+
+    let undecodable = CommandError::Response(CodecError::new("unknown field"));
+    assert_eq!(undecodable.into_response().status(), 500);
+    let outage = CommandError::Unavailable("no quorum".to_owned());
+    assert_eq!(outage.into_response().status(), 503);
+
+    logs.assert_count(&["ERROR", "unknown field"], 1);
+    logs.assert_count(&["no quorum"], 0);
 }
 
 /// A queue that drops only expired messages would handle each ask just as its caller times out.
