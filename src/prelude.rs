@@ -30,8 +30,8 @@
 #[doc(no_inline)]
 pub use greenroom_actor::prelude::{
     Actor, ActorRef, ActorResult, AskError, Context, Failure, Overflow, Pool, Reply, Routing,
-    SendError, Signal, SpawnError, StopReason, System, Target, Terminated, TrySendError, actor,
-    message, signal, started, stopped, stopping, supervision,
+    SendError, Signal, SpawnError, StopReason, StreamEvent, System, Target, Terminated,
+    TrySendError, actor, message, signal, started, stopped, stopping, supervision,
 };
 
 #[cfg(feature = "cluster")]

@@ -84,7 +84,8 @@ pub use tree::ActorState;
 pub mod prelude {
     pub use crate::{
         Actor, ActorRef, ActorResult, AskError, Context, Failure, Overflow, Pool, Reply, Routing,
-        SendError, Signal, SpawnError, StopReason, System, Target, Terminated, TrySendError,
+        SendError, Signal, SpawnError, StopReason, StreamEvent, System, Target, Terminated,
+        TrySendError,
     };
     pub use greenroom_macros::{actor, message, signal, started, stopped, stopping, supervision};
 }
