@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
+use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -40,6 +41,9 @@ const MEASURE_PAUSE_FACTOR: u32 = 20;
 /// The time after which a statement is given up, and its connection closed.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The size of the smallest page that is read for recipients which were full.
+const MIN_REFILL_SIZE: usize = 64 << 10;
+
 pub(super) struct Relay {
     pub(super) engine: Arc<SharedEngine>,
     pub(super) table: Box<dyn InboxTable>,
@@ -56,6 +60,8 @@ struct Progress {
     unread: Unread,
     /// The recipients that had no room. Their rows stay in the table, and are read separately.
     full: BTreeMap<RecipientTag, FullRecipient>,
+    /// The size of the rows that those have last had room for.
+    refilled_size: usize,
 }
 
 struct FullRecipient {
@@ -133,9 +139,11 @@ impl Relay {
         shard: &OwnedShard,
         progress: &mut Progress,
     ) -> Result<Remaining, Refusal> {
-        let Progress { unread, full } = progress;
+        let Progress { unread, full, .. } = progress;
         let tags: Vec<_> = full.keys().cloned().collect();
-        let mut page = self.read(unread, Filter::Except(&tags)).await?;
+
+        // The more rows a recipient gets at once, the less each one costs.
+        let mut page = self.read(unread, Filter::Except(&tags), usize::MAX).await?;
         let mut remaining = page.remaining();
 
         let mut batch = Batch::default();
@@ -185,9 +193,11 @@ impl Relay {
         // The later transactions have not been read for anyone.
         let until = progress.unread.from;
         let tags: Vec<_> = ready.keys().cloned().collect();
-        let page = self
-            .read(&unread, Filter::Only { tags: &tags, until })
-            .await?;
+        let filter = Filter::Only { tags: &tags, until };
+
+        // A slow recipient takes a few rows at a time, and the rest of a page is read in vain.
+        let wanted_size = (2 * take(&mut progress.refilled_size)).max(MIN_REFILL_SIZE);
+        let page = self.read(&unread, filter, wanted_size).await?;
 
         // The first transaction that is left, for each recipient that fills up again.
         let mut left = BTreeMap::<_, i64>::new();
@@ -198,6 +208,7 @@ impl Relay {
                 *first = row.id.transaction.min(*first);
             } else if batch.room_for(shard, &to) == Room::Available {
                 batch.add(shard, row.id, to, body);
+                progress.refilled_size += ROW_OVERHEAD + row.message.len();
             } else {
                 left.insert(tag, row.id.transaction);
             }
@@ -212,15 +223,20 @@ impl Relay {
             if next.is_some() {
                 progress.full.insert(tag, recipient);
             } else {
-                progress.unread = recipient.unread.union(std::mem::take(&mut progress.unread));
+                progress.unread = recipient.unread.union(take(&mut progress.unread));
             }
         }
         Ok(page.remaining())
     }
 
-    async fn read(&self, unread: &Unread, filter: Filter<'_>) -> Result<Page, Refusal> {
-        // A page fills a commit. The more rows a recipient gets at once, the less each one costs.
-        let max_size = self.engine.settings.max_commit_size() - ROW_OVERHEAD;
+    /// Reads up to `wanted_size` bytes of rows, or as many as fit into one commit.
+    async fn read(
+        &self,
+        unread: &Unread,
+        filter: Filter<'_>,
+        wanted_size: usize,
+    ) -> Result<Page, Refusal> {
+        let max_size = wanted_size.min(self.engine.settings.max_commit_size() - ROW_OVERHEAD);
         let mut page = in_time(self.table.read(unread, filter, max_size)).await?;
 
         // A transaction can get its ID early, and send only after another one has committed.
