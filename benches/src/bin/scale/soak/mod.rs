@@ -50,7 +50,7 @@ pub struct Options {
     /// The minutes from one fault to the next.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     fault_interval: u32,
-    /// The retention of request IDs and of finished sagas. Clients retry for up to a minute.
+    /// The retention of request IDs, tasks and sagas. Clients retry for up to a minute.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     retention_minutes: u32,
     /// The parcels that are created or deleted per second.

@@ -5,7 +5,7 @@
 //!
 //! - `PARCELS_HTTP`: the address to serve.
 //! - `PARCELS_CARRIER_URL`: the carrier's database, which stands in for another company's API.
-//! - `PARCELS_RETENTION_SECONDS`: how long request IDs and finished refunds are remembered.
+//! - `PARCELS_RETENTION_SECONDS`: how long request IDs, ended tasks and refunds are remembered.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -314,7 +314,9 @@ async fn start(cluster: &Cluster) -> Result<App, Failure> {
     // It must exceed the time for which any client retries, or a retry takes effect again.
     let seconds = env::var("PARCELS_RETENTION_SECONDS").map_or(Ok(86_400), |text| text.parse())?;
     let retention = Duration::from_secs(seconds);
-    let entities = DurableConfig::default().request_retention(retention);
+    let entities = DurableConfig::default()
+        .request_retention(retention)
+        .task_retention(retention);
     let sagas = SagaConfig::default()
         .retention(retention)
         .history_retention(retention);
