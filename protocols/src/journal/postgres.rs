@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::TryFutureExt;
-use futures::future::{BoxFuture, Either, select, try_join};
+use futures::future::{BoxFuture, Either, select};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio_postgres::types::{ToSql, Type};
@@ -17,7 +17,7 @@ use super::record_format::verify_and_strip_trailer;
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 use super::store::{NAME_INDEX, OWNER_KEYSPACE};
 use crate::postgres_client::{
-    Moves, Postgres, PostgresError, PostgresPool, PostgresTransaction, retry,
+    Moves, Postgres, PostgresError, PostgresPool, PostgresTransaction, pipelined, retry,
 };
 
 const SCHEMA_SQL: &str = "
@@ -244,7 +244,7 @@ impl PostgresStorage {
         let transaction = self.pool.begin().await?;
         let rows = transaction.query_typed(query, parameters).err_into();
         let check = self.check_shard(&transaction, Moves::Allowed);
-        let (rows, ()) = try_join(rows, check).await?;
+        let (rows, ()) = pipelined(rows, check).await?;
 
         transaction.finish("ROLLBACK").await?;
         Ok(rows.iter().map(decode_row).collect::<Result<_, _>>()?)

@@ -26,7 +26,7 @@ use crate::error_chain::format_chain;
 use connector::CurrentHost;
 use password::PasswordSource;
 use placement::Placement;
-pub(crate) use pool::{Moves, PooledConnection, retry};
+pub(crate) use pool::{Moves, PooledConnection, pipelined, retry};
 pub use pool::{PostgresPool, PostgresTransaction};
 pub use shard_range::ShardRange;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use deadpool::Runtime;
 use deadpool::managed::{Object, PoolError, QueueMode, Timeouts, WeakPool};
 use futures::FutureExt;
-use futures::future::try_join3;
+use futures::future::try_join;
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
@@ -255,12 +255,12 @@ impl PostgresPool {
         let transaction = PostgresTransaction(Some(connection));
 
         // After an error, `COMMIT` rolls back.
-        let ((), row, ()) = try_join3(
-            transaction.batch_execute(&[begin, &self.on_begin_sql].concat()),
+        let begin = [begin, &self.on_begin_sql].concat();
+        let statements = pipelined(
+            transaction.batch_execute(&begin),
             transaction.query_typed_one(sql, parameters),
-            transaction.batch_execute("COMMIT"),
-        )
-        .await?;
+        );
+        let (((), row), ()) = pipelined(statements, transaction.batch_execute("COMMIT")).await?;
 
         transaction.release()?;
         Ok(row)
@@ -447,6 +447,18 @@ impl Drop for PostgresTransaction {
     }
 }
 
+/// Sends two statements of one transaction without a round trip between them.
+///
+/// If the first fails, the second only says that the transaction is aborted. A plain `try_join`
+/// could see that error first, and would hide the cause.
+pub(crate) async fn pipelined<A, B, E>(
+    first: impl Future<Output = Result<A, E>>,
+    second: impl Future<Output = Result<B, E>>,
+) -> Result<(A, B), E> {
+    let (first, second) = try_join(first, second.map(Ok)).await?;
+    Ok((first, second?))
+}
+
 /// Retries an idempotent `operation` with backoff while it fails transiently, for up to `timeout`.
 pub(crate) async fn retry<T, F>(
     timeout: Duration,
@@ -491,6 +503,14 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn error_of_the_first_statement_wins_even_if_it_is_seen_last() {
+        let first = tokio::task::yield_now().map(|()| Err::<(), _>("the cause"));
+        let second = async { Err::<(), _>("the transaction is aborted") };
+
+        assert_eq!(pipelined(first, second).await, Err("the cause"));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn hung_server_counts_as_outage() {

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use futures::future::{join_all, try_join};
+use futures::future::join_all;
 use greenroom::Failure;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
@@ -28,7 +28,9 @@ use crate::durable::cursor::rounds::Part;
 use crate::durable::shard::feed::{Content, FeedKind};
 use crate::durable::store::provenance::{Origin, feed_id};
 use crate::durable::wire::Refusal;
-use crate::postgres_client::{Postgres, PostgresError, PostgresPool, PostgresTransaction};
+use crate::postgres_client::{
+    Postgres, PostgresError, PostgresPool, PostgresTransaction, pipelined,
+};
 
 const LOCK_TIMEOUT: &str = "10s";
 
@@ -314,7 +316,8 @@ impl Database {
         selection[2].0 = &feeds;
 
         let lock = transaction.query_typed(LOCK_OFFSETS, &parameters);
-        let (_, rows) = try_join(lock, transaction.query_typed(SELECT_OFFSETS, &selection)).await?;
+        let (_, rows) =
+            pipelined(lock, transaction.query_typed(SELECT_OFFSETS, &selection)).await?;
 
         let mut checkpoints = Vec::new();
         for row in rows {

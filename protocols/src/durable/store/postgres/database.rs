@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::try_join3;
 use greenroom::System;
 use parking_lot::Mutex;
 use tokio::sync::{RwLock, RwLockWriteGuard};
@@ -19,7 +18,7 @@ use crate::durable::store::records::successor;
 use crate::durable::store::{Owner, Page, Rejection, Scan, ShardWrite, UNKNOWN_FORMAT, has_tail};
 use crate::postgres_client::placement::{self, Placement};
 use crate::postgres_client::{
-    Moves, Postgres, PostgresError, PostgresPool, PostgresTransaction, retry,
+    Moves, Postgres, PostgresError, PostgresPool, PostgresTransaction, pipelined, retry,
 };
 
 /// The size of a response after which a read adds no more records.
@@ -229,13 +228,12 @@ impl Database {
         ];
 
         // Pipelined, so that other writers do not wait for a round trip of this process.
-        let results = try_join3(
+        let queries = pipelined(
             transaction.query_typed_one(CLAIM, &claim),
             transaction.query_typed(SELECT_HEADS, &select),
-            transaction.batch_execute("COMMIT"),
         );
-        let results = results.await;
-        let (row, heads, ()) = results.map_err(|error| explain(error.into(), &expected))?;
+        let results = pipelined(queries, transaction.batch_execute("COMMIT")).await;
+        let ((row, heads), ()) = results.map_err(|error| explain(error.into(), &expected))?;
         transaction.release()?;
 
         let mut writer = self.writer.lock();
