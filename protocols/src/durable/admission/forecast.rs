@@ -24,9 +24,11 @@ const STANDING_QUEUE: CodelConfig =
 /// much per second. A full queue only helps with a burst, and leaves no time for a slow reply. The
 /// share is whole again once the burst has ended, or else each dip of the rate would refuse calls
 /// while the queue drains.
-const SHARE_DECLINE: f64 = 0.05;
+const SHARE_DECLINE: f64 = 0.1;
 
-const MIN_SHARE: f64 = 0.75;
+/// The share at which that ends. Queues that compete for a CPU get very unequal parts of it, so
+/// after a burst, the slowest one refuses calls until the others have drained.
+const MIN_SHARE: f64 = 0.25;
 
 /// What is known about a queue since it was last empty. Each `now` is an uptime.
 #[derive(Debug)]

@@ -1,5 +1,6 @@
 //! What callers get when they offer more than the store or an entity can take.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use futures::future::{join, join_all, join3};
@@ -62,6 +63,15 @@ fn failures(calls: &[Ended]) -> Vec<&CommandError> {
 }
 
 #[track_caller]
+/// Returns the median duration of the `calls` that began in `period`.
+fn median_latency(calls: &[&Ended], period: &Range<Instant>) -> Duration {
+    let calls = calls.iter().filter(|call| period.contains(&call.began_at));
+    let mut latencies: Vec<_> = calls.map(|call| call.ended_at - call.began_at).collect();
+
+    latencies.sort_unstable();
+    latencies[latencies.len() / 2]
+}
+
 fn assert_served(calls: &[Ended]) {
     let failures = failures(calls);
     assert_eq!(failures.first(), None, "{} failures", failures.len());
@@ -126,6 +136,11 @@ fn saturated_store_keeps_its_goodput_and_recovers_at_once() {
             assert_eq!(refused.await + wasted, failed.len());
             if seconds > 1 {
                 assert_refused_at_once(&calls);
+
+                // A lasting overload has a short queue, which soon drains.
+                let last_seconds = end - 5 * SECOND..end;
+                let latency = median_latency(&answered, &last_seconds);
+                assert!(latency < 2 * SECOND, "{latency:?}");
             }
         });
     }
