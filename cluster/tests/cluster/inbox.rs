@@ -66,6 +66,11 @@ impl List {
     }
 
     #[message]
+    async fn work(&self, duration: Duration) {
+        sleep(duration).await;
+    }
+
+    #[message]
     fn rows(&self, ctx: &mut EntityContext<Self>) -> Vec<u64> {
         ctx.state().clone()
     }
@@ -303,6 +308,44 @@ fn many_full_recipients_leave_room_for_the_others_and_then_catch_up_in_order() {
         for key in keys {
             assert_eq!(rows(sim, key).await, [60]);
         }
+    });
+}
+
+#[test]
+fn recipients_that_get_stuck_one_after_another_leave_room_for_the_others() {
+    let config = |config: DurableConfig| config.max_attempts(u32::MAX).max_backlog(400);
+    simulate(1, config, async |sim, world| {
+        for key in 1..=120 {
+            let jam = InboxMessage::entity::<List>(&key).jam().unwrap();
+            world.commit(vec![jam; 20]);
+        }
+
+        world.commit([push(0, 1)]);
+        sleep(ms(1_000)).await;
+        assert_eq!(rows(sim, 0).await, [1], "another recipient is held up");
+
+        world.is_repaired.store(true, Ordering::SeqCst);
+        drain(sim, world).await;
+    });
+}
+
+#[test]
+fn burst_to_a_fast_recipient_does_not_wait_for_the_older_rows_of_slow_ones() {
+    let config = |config: DurableConfig| config.max_backlog(2_000);
+    simulate(1, config, async |sim, world| {
+        // Together, they can take more pages than the relay can read.
+        let list = |key| InboxMessage::entity::<List>(&key);
+        for key in 1..=40 {
+            world.commit(vec![list(key).work(ms(5)).unwrap(); 600]);
+        }
+        sleep(ms(500)).await;
+
+        world.commit((1..=60).map(|row| list(0).count(row).unwrap()));
+        sleep(ms(1_000)).await;
+        assert!(world.table.backlog() > 10_000, "the slow ones are too fast");
+        assert_eq!(rows(sim, 0).await, [60], "the burst is held up");
+
+        drain(sim, world).await;
     });
 }
 

@@ -176,7 +176,9 @@ pub(crate) enum Continuation {
 #[cfg(any(feature = "postgres", feature = "testkit"))]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Room {
-    Available,
+    /// The recipient has used less than half of its share.
+    Ample,
+    Little,
     /// Messages to other recipients may still fit.
     NoneForRecipient,
     NoneAtAll,
@@ -431,8 +433,11 @@ impl MessageDispatcher {
 
     /// Like [`blockage`](Self::blockage), for a sender that has the whole backlog to itself.
     ///
-    /// A channel can have a twentieth of the room that is still free, so even many full ones leave
+    /// A channel can have a share of the room that is still free, so even many full ones leave
     /// some for the others. This is the dynamic threshold of Choudhury and Hahne (1998).
+    ///
+    /// A channel that is stuck never gives its messages back, so with a fixed share, the room would
+    /// fall exponentially. The share is therefore a twentieth at first, and shrinks with the room.
     #[cfg(any(feature = "postgres", feature = "testkit"))]
     pub(crate) fn room_of_sole_sender(&self, route: &Route, uncommitted: Uncommitted) -> Room {
         let limit = self.config.max_backlog;
@@ -443,15 +448,19 @@ impl MessageDispatcher {
         let free = free_unparked
             .min(free_parked)
             .saturating_sub(uncommitted.total);
+        if free == 0 {
+            return Room::NoneAtAll;
+        }
 
+        let share = (free as u128).pow(2).div_ceil(20 * limit as u128) as usize;
         let channel = self.channels.get(route);
         let queued = channel.map_or(0, |channel| channel.queue.len()) + uncommitted.on_route;
-        if free == 0 {
-            Room::NoneAtAll
-        } else if queued >= free.div_ceil(20) {
+        if queued >= share {
             Room::NoneForRecipient
+        } else if queued >= share.div_ceil(2) {
+            Room::Little
         } else {
-            Room::Available
+            Room::Ample
         }
     }
 

@@ -116,7 +116,8 @@ impl<E: DurableEntity> ProjectionRef<E> {
     /// entity `key` that have replied. Call it after a command to read your own write.
     ///
     /// If the entity has committed nothing since it was activated, this waits for all items that
-    /// its shard has so far.
+    /// its shard has so far. It does not wait for messages or rows of the inbox that the entity has
+    /// yet to handle.
     ///
     /// # Errors
     ///

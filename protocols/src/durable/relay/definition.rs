@@ -45,7 +45,7 @@ impl Inbox {
     /// Changes how the messages are delivered: `inbox.configure(|config| config.max_attempts(5))`.
     ///
     /// The settings for messages apply, with their usual defaults, except that `max_backlog` is
-    /// 100,000. One recipient can have a twentieth of what is free. Further rows wait in the table.
+    /// 100,000. One recipient can have up to a twentieth of that. Further rows wait in the table.
     pub fn configure(mut self, change: impl FnOnce(DurableConfig) -> DurableConfig) -> Self {
         self.config = change(self.config);
         self

@@ -41,8 +41,8 @@ const MEASURE_PAUSE_FACTOR: u32 = 20;
 /// The time after which a statement is given up, and its connection closed.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The size of the smallest page that is read for recipients which were full.
-const MIN_REFILL_SIZE: usize = 64 << 10;
+/// The size of the smallest page that is read.
+const MIN_PAGE_SIZE: usize = 64 << 10;
 
 pub(super) struct Relay {
     pub(super) engine: Arc<SharedEngine>,
@@ -62,11 +62,15 @@ struct Progress {
     full: BTreeMap<RecipientTag, FullRecipient>,
     /// The size of the rows that those have last had room for.
     refilled_size: usize,
+    /// The size of the rows of the last page that fitted, if it has filled the whole backlog.
+    fitted_size: Option<usize>,
 }
 
 struct FullRecipient {
     to: Address,
     unread: Unread,
+    /// A page begins with the oldest rows, so without turns, one recipient could get every page.
+    has_had_turn: bool,
 }
 
 /// The rows that one commit takes.
@@ -76,6 +80,8 @@ struct Batch {
     rows: Vec<RowId>,
     /// The number of those for each recipient.
     counts: HashMap<Address, usize>,
+    /// What they take of a page.
+    size: usize,
 }
 
 /// Whether more rows can be taken at once.
@@ -139,11 +145,14 @@ impl Relay {
         shard: &OwnedShard,
         progress: &mut Progress,
     ) -> Result<Remaining, Refusal> {
+        // The more rows a recipient gets at once, the less each one costs.
+        let wanted_size = progress.fitted_size.take().map_or(usize::MAX, size_after);
+
         let Progress { unread, full, .. } = progress;
         let tags: Vec<_> = full.keys().cloned().collect();
-
-        // The more rows a recipient gets at once, the less each one costs.
-        let mut page = self.read(unread, Filter::Except(&tags), usize::MAX).await?;
+        let mut page = self
+            .read(unread, Filter::Except(&tags), wanted_size)
+            .await?;
         let mut remaining = page.remaining();
 
         let mut batch = Batch::default();
@@ -156,12 +165,17 @@ impl Relay {
 
             let (to, body) = message_of(row)?;
             match batch.room_for(shard, &to) {
-                Room::Available => batch.add(shard, row.id, to, body),
+                Room::Ample | Room::Little => batch.add(shard, row, to, body),
                 Room::NoneForRecipient => {
-                    let unread = unread.clone();
-                    full.insert(tag, FullRecipient { to, unread });
+                    let recipient = FullRecipient {
+                        to,
+                        unread: unread.clone(),
+                        has_had_turn: true,
+                    };
+                    full.insert(tag, recipient);
                 }
                 Room::NoneAtAll => {
+                    progress.fitted_size = Some(batch.size);
                     page.truncate(index);
                     remaining = Remaining::Nothing;
                     break;
@@ -180,11 +194,7 @@ impl Relay {
         shard: &OwnedShard,
         progress: &mut Progress,
     ) -> Result<Remaining, Refusal> {
-        let mut batch = Batch::default();
-        let has_room = |_: &_, recipient: &mut FullRecipient| {
-            batch.room_for(shard, &recipient.to) == Room::Available
-        };
-        let ready: BTreeMap<_, _> = progress.full.extract_if(.., has_room).collect();
+        let mut ready = progress.take_ready(shard);
         let unread = ready.values().map(|recipient| recipient.unread.clone());
         let Some(unread) = unread.reduce(Unread::union) else {
             return Ok(Remaining::Nothing);
@@ -195,24 +205,29 @@ impl Relay {
         let tags: Vec<_> = ready.keys().cloned().collect();
         let filter = Filter::Only { tags: &tags, until };
 
-        // A slow recipient takes a few rows at a time, and the rest of a page is read in vain.
-        let wanted_size = (2 * take(&mut progress.refilled_size)).max(MIN_REFILL_SIZE);
+        let wanted_size = size_after(progress.refilled_size);
         let page = self.read(&unread, filter, wanted_size).await?;
 
         // The first transaction that is left, for each recipient that fills up again.
         let mut left = BTreeMap::<_, i64>::new();
+        let mut batch = Batch::default();
         for row in &page.rows {
             let tag = tag_of(&row.message);
+            if let Some(recipient) = ready.get_mut(&tag) {
+                recipient.has_had_turn = true;
+            }
+
             let (to, body) = message_of(row)?;
             if let Some(first) = left.get_mut(&tag) {
                 *first = row.id.transaction.min(*first);
-            } else if batch.room_for(shard, &to) == Room::Available {
-                batch.add(shard, row.id, to, body);
-                progress.refilled_size += ROW_OVERHEAD + row.message.len();
+            } else if let Room::Ample | Room::Little = batch.room_for(shard, &to) {
+                batch.add(shard, row, to, body);
             } else {
                 left.insert(tag, row.id.transaction);
             }
         }
+
+        progress.refilled_size = batch.size;
         self.take(shard, batch).await?;
 
         for (tag, mut recipient) in ready {
@@ -294,6 +309,26 @@ impl Relay {
     }
 }
 
+impl Progress {
+    /// Removes the full recipients that have room again, and have yet to have their turn.
+    fn take_ready(&mut self, shard: &OwnedShard) -> BTreeMap<RecipientTag, FullRecipient> {
+        // With only a little room, a recipient would cost a read and a commit for each few rows.
+        let empty = Batch::default();
+        let is_ready = |recipient: &FullRecipient| {
+            !recipient.has_had_turn && empty.room_for(shard, &recipient.to) == Room::Ample
+        };
+
+        if !self.full.values().any(is_ready) {
+            for recipient in self.full.values_mut() {
+                recipient.has_had_turn = false;
+            }
+        }
+
+        let ready = self.full.extract_if(.., |_, recipient| is_ready(recipient));
+        ready.collect()
+    }
+}
+
 impl Page {
     const fn remaining(&self) -> Remaining {
         match self.next {
@@ -320,13 +355,20 @@ impl Batch {
             .read(|engine| engine.inbox_room(&route, uncommitted))
     }
 
-    fn add(&mut self, shard: &OwnedShard, row: RowId, to: Address, body: Body) {
+    fn add(&mut self, shard: &OwnedShard, row: &Row, to: Address, body: Body) {
         *self.counts.entry(to.clone()).or_default() += 1;
 
         let context = shard.context();
         context.enqueue_message(&mut self.commit, INBOX_SENDER.into(), to, body);
-        self.rows.push(row);
+        self.rows.push(row.id);
+        self.size += ROW_OVERHEAD + row.message.len();
     }
+}
+
+/// Returns the size of the next page, after the last one has had room for `taken_size` bytes. Rows
+/// that have no room are read in vain.
+fn size_after(taken_size: usize) -> usize {
+    (2 * taken_size).max(MIN_PAGE_SIZE)
 }
 
 fn message_of(row: &Row) -> Result<(Address, Body), Refusal> {
