@@ -56,6 +56,20 @@ class MutationRunner(unittest.TestCase):
         self.record("late", seeds=3)
         self.expect("run", 1, "half: detected", "survived", "build failed", "seed 3", "3 of 4")
 
+    def test_restores_a_file_whose_mutated_lines_occur_twice(self):
+        # Git would apply a patch for the first line nowhere else.
+        patch = self.root / "quorum/mutations/half.patch"
+        patch.write_text(patch.read_text().replace("@@ -1,3 +1,3 @@", "@@ -2,3 +2,3 @@"))
+
+        # The twin is where the patch expects its lines, so reversing the patch would change it.
+        twin = SOURCE.split("\n\n")[0].replace(" > ", " >= ")
+        source = f"mod twin {{\n{twin}\n}}\n{SOURCE}"
+        self.write("quorum/src/lib.rs", source)
+
+        self.expect("run", 0)
+        copy = self.root / "target/mutations/tree/quorum/src/lib.rs"
+        self.assertEqual(copy.read_text(), source)
+
     def test_rejects_a_failing_baseline(self):
         self.write("quorum/src/lib.rs", SOURCE.replace("(2, 4)", "(3, 4)"))
         self.expect("run", 1, "fail without a mutation")
