@@ -18,8 +18,8 @@ pub enum PeerState {
     Disconnected,
     /// The peer was unreachable for [`down_after`](crate::remote::NodeBuilder::down_after), or was
     /// marked down. All references to its actors are dead and must be looked up again if it
-    /// returns. If the peer had initiated the connection, a new [`Peer`](crate::remote::Peer)
-    /// handle is needed too.
+    /// returns. A new [`Peer`](crate::remote::Peer) handle is needed too if the peer had initiated
+    /// the connection, or returns more than a minute after it was marked down.
     Lost,
     /// One node refused the handshake, or the peer violated the protocol. Contains the reason.
     Refused(String),

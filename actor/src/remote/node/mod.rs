@@ -244,6 +244,10 @@ impl Node {
     ///
     /// This is for external failure detectors, such as cluster membership. It has no effect if the
     /// peer is unknown or has reconnected with a later generation than `generation`.
+    ///
+    /// The peer is redialed for another minute, and then removed from the [peers](Self::peers). If
+    /// it returns later, one of the two nodes must [connect](Self::connect) again. Cluster
+    /// membership does that by itself.
     #[doc(alias = "quarantine")]
     pub fn mark_down(&self, node: &str, generation: NodeGeneration) {
         let mut peers = self.shared.peers.lock();

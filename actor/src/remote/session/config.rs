@@ -17,6 +17,9 @@ pub(in crate::remote) struct SessionConfig {
     pub(super) heartbeat_timeout: Duration,
     /// The peer is considered lost after being disconnected for this long.
     pub(super) down_after: Duration,
+    /// The session is closed if a peer that was marked down has not reconnected after this long.
+    /// A replaced node never returns, and would otherwise be dialed for as long as this one runs.
+    pub(super) forget_after: Option<Duration>,
     /// The connection is closed after this long without packets, if the peer agrees, and is
     /// reopened on demand.
     pub(super) idle_timeout: Option<Duration>,
@@ -47,6 +50,7 @@ impl Default for SessionConfig {
             heartbeat_interval: secs(3),
             heartbeat_timeout: secs(8),
             down_after: secs(10),
+            forget_after: Some(secs(60)),
             idle_timeout: None,
             ack_delay: Duration::from_millis(20),
             max_pending_acks: 256,
@@ -84,6 +88,9 @@ impl SessionConfig {
     /// the acknowledgments, and nobody waits for the outcome of its packets.
     pub(in crate::remote) fn for_control_channel(mut self) -> Self {
         self.ack_delay = Duration::from_millis(200);
+
+        // It ends with the main link, which may have reconnected first.
+        self.forget_after = None;
         self
     }
 

@@ -28,7 +28,8 @@ pub(in crate::remote) enum Input<P> {
     Send(P),
     /// A higher layer has detected a protocol violation by the peer.
     ProtocolViolation(&'static str),
-    /// Declares the peer lost, regardless of the state of the connection.
+    /// Declares the peer lost, regardless of the state of the connection. The session closes unless
+    /// the peer reconnects in time.
     MarkDown,
     /// The local node is leaving.
     Leave,

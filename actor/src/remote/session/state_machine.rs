@@ -89,6 +89,7 @@ enum Timer {
     HeartbeatTimeout,
     DelayedAck,
     PeerLost,
+    Forget,
     LeaveTimeout,
 }
 
@@ -424,6 +425,17 @@ impl<P: SessionPacket> Session<P> {
         self.emit(Event::PeerLost);
     }
 
+    /// Marks the peer as lost, and limits the time for which it is redialed.
+    fn mark_down(&mut self, now: Duration) {
+        self.mark_peer_lost(now);
+
+        if let Some(forget_after) = self.config.forget_after
+            && matches!(self.phase, Phase::Disconnected | Phase::Handshaking)
+        {
+            self.timers.set(Timer::Forget, now + forget_after);
+        }
+    }
+
     fn handle_timer(&mut self, now: Duration, timer: Timer) {
         match timer {
             Timer::Dial => {
@@ -456,6 +468,7 @@ impl<P: SessionPacket> Session<P> {
             }
             Timer::DelayedAck => self.send_ack(now),
             Timer::PeerLost => self.mark_peer_lost(now),
+            Timer::Forget => self.close(DeliveryOutcome::Unreachable),
             Timer::LeaveTimeout => self.close(DeliveryOutcome::Unknown),
         }
     }
@@ -488,7 +501,7 @@ impl<P: SessionPacket> Machine for Session<P> {
             Input::Frame(frame) => self.handle_frame(now, frame),
             Input::Send(packet) => self.send(now, packet),
             Input::ProtocolViolation(reason) => self.close_on_violation(reason),
-            Input::MarkDown => self.mark_peer_lost(now),
+            Input::MarkDown => self.mark_down(now),
             Input::Leave => self.leave(now),
         }
     }
@@ -597,6 +610,7 @@ impl<P: SessionPacket> Session<P> {
         self.idle = IdleState::active_at(now);
         self.timers.cancel(&Timer::HandshakeTimeout);
         self.timers.cancel(&Timer::PeerLost);
+        self.timers.cancel(&Timer::Forget);
         self.timers
             .set(Timer::Heartbeat, now + self.config.heartbeat_interval);
         self.timers

@@ -301,6 +301,37 @@ async fn mark_down_takes_effect_immediately_and_peer_can_reconnect() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_a_peer_that_is_marked_down_and_stays_away_is_forgotten() {
+    // Whether the peer is marked down, the length of its outage, and its state long after that.
+    let cases = [
+        (true, ms(50_000), Some(PeerState::Connected)),
+        (true, ms(70_000), None),
+        (false, ms(600_000), Some(PeerState::Connected)),
+    ];
+
+    for (is_marked_down, outage, expected) in cases {
+        let pair = NodePair::new().await;
+        pair.network.fail_next_dials(u32::MAX);
+        pair.network.reset_connections();
+        if is_marked_down {
+            let generation = pair.remote.node.generation();
+            pair.local.node.mark_down("there", generation);
+        }
+
+        tokio::time::sleep(outage).await;
+        pair.network.fail_next_dials(0);
+        tokio::time::sleep(ms(120_000)).await;
+
+        let state = pair.local.node.peers().first().map(Peer::state);
+        assert_eq!(state, expected, "after an outage of {outage:?}");
+
+        let peer = pair.local.node.connect("there").await;
+        let peer = peer.expect("the connection succeeds");
+        assert_eq!(peer.state(), PeerState::Connected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn message_to_old_generation_never_reaches_the_new_one() {
     let mut pair = NodePair::new().await;
     let first = spawn_counter(&pair.remote.system, "sum", 4).await;
