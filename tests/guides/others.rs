@@ -98,5 +98,9 @@ mod protocols_sqlx {}
 #[doc = include_str!("../../docs/protocols/tasks.md")]
 mod protocols_tasks {}
 
+// The example in the API reference of `#[entity]`, whose crate cannot depend on `greenroom`.
+#[doc = include_str!("../../actor/macros/src/entity_example.md")]
+mod entity_attribute {}
+
 #[doc = include_str!("../../docs/protocols/two_phase.md")]
 mod protocols_two_phase {}

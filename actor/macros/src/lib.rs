@@ -106,13 +106,16 @@ pub fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
 /// `Task`, and returns `Result<T, StepError>`. It runs outside the mailbox and is retried.
 /// `CartTasks` has a method that starts each task, and `CartOutcomes` has one for each handler with
 /// an argument of the type `TaskOutcome<T>`: `ctx.run().charge(5).then().charged()`.
-/// `docs/protocols/tasks.md` lists the arguments of `#[task]`.
+/// The arguments of `#[task]` are `attempt_timeout`, `max_attempts`, `backoff`, `max_concurrent`,
+/// `key` and `max_per_key`. `docs/protocols/tasks.md` has their meanings and defaults.
 ///
 /// # Renames
 ///
 /// `name` is the stored name, so keep it when you rename the type. When you rename a method, mark
 /// it with `#[message(stored_as = "old")]` or `#[task(stored_as = "old")]`. Its variant of the
 /// commands, and its name in the store, in logs and in metrics, then stay the same.
+///
+#[doc = include_str!("entity_example.md")]
 #[proc_macro_attribute]
 pub fn entity(arguments: TokenStream, item: TokenStream) -> TokenStream {
     entity::expand(arguments.into(), &item.into()).into()
