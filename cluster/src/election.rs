@@ -75,7 +75,9 @@ impl Election {
     }
 
     /// Runs `task` each time this node becomes the leader, and cancels it when the node loses
-    /// leadership. Returns when the node stops.
+    /// leadership. A task that returns does not run again within that leadership.
+    ///
+    /// This returns only when the node stops, so it is usually spawned.
     ///
     /// A task that panics is logged, and runs again after a backoff from 20 ms to 5 s. In a
     /// shutdown, it [learns](Leadership::stopping) of that and has the system's

@@ -214,8 +214,8 @@ impl DurableConfig {
     }
 
     /// Sets the number of failures of a message after which it is parked. A recipient that is
-    /// unavailable causes none, and one whose own backlog stays full causes one per 20 s. Default:
-    /// 15, which take about 5 min.
+    /// unavailable or has a full backlog causes none, unless entities wait for room in each other's
+    /// backlogs, which causes one per 20 s. Default: 15, which take about 5 min.
     ///
     /// The count and the time of the next attempt are stored.
     pub const fn max_attempts(mut self, count: u32) -> Self {
