@@ -19,7 +19,7 @@ pub enum PeerState {
     /// The peer was unreachable for [`down_after`](crate::remote::NodeBuilder::down_after), or was
     /// marked down. All references to its actors are dead and must be looked up again if it
     /// returns. A new [`Peer`](crate::remote::Peer) handle is needed too if the peer had initiated
-    /// the connection, or returns more than a minute after it was marked down.
+    /// the connection, or returns more than 10 minutes after it was marked down.
     Lost,
     /// One node refused the handshake, or the peer violated the protocol. Contains the reason.
     Refused(String),

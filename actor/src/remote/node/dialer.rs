@@ -14,10 +14,15 @@ use crate::remote::association::command::{Dialer, LinkCommand};
 use crate::remote::connection::{Channel, Connection};
 use crate::remote::link::peer_state::PeerState;
 use crate::remote::transport::OpenedStream;
+use crate::remote::warning_limiter::WarningLimiter;
 
 /// The delay before the next resolved endpoint is dialed in parallel with the previous one, as
 /// recommended by RFC 8305 (Happy Eyeballs).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+
+/// The interval between warnings about a peer that does not respond. Gossip dials a crashed member
+/// for a day, and other lines already report that it is down.
+const NO_RESPONSE_WARNING_INTERVAL: Duration = Duration::from_mins(10);
 
 /// A configured address and one endpoint that it resolved to.
 #[derive(Clone, PartialEq)]
@@ -132,11 +137,7 @@ impl Shared {
     /// the debug level, because connections are retried many times a second.
     pub(super) fn warn(&self, peer: &str, cause: FailureCause, error: &dyn fmt::Display) {
         let node = &self.identity.name;
-        let key = (peer.to_owned(), cause);
-
-        // A node is usually one of its own seeds.
-        let should_warn =
-            cause != FailureCause::OwnAddress && self.warnings.lock().admit_key(key).is_some();
+        let should_warn = self.warnings.lock().admit(peer, cause);
         if should_warn {
             tracing::warn!(%node, peer, %error, "connection failed");
         } else {
@@ -399,6 +400,33 @@ impl fmt::Display for DialTarget {
             f.write_str(&self.address)
         } else {
             write!(f, "{} ({})", self.address, self.endpoint)
+        }
+    }
+}
+
+/// Decides which failed connections are logged as warnings.
+pub(super) struct ConnectionWarnings {
+    no_response: WarningLimiter<String>,
+    other_causes: WarningLimiter<(String, FailureCause)>,
+}
+
+impl ConnectionWarnings {
+    fn admit(&mut self, peer: &str, cause: FailureCause) -> bool {
+        let peer = peer.to_owned();
+        match cause {
+            // A node is usually one of its own seeds.
+            FailureCause::OwnAddress => false,
+            FailureCause::NoResponse => self.no_response.admit_key(peer).is_some(),
+            _ => self.other_causes.admit_key((peer, cause)).is_some(),
+        }
+    }
+}
+
+impl Default for ConnectionWarnings {
+    fn default() -> Self {
+        Self {
+            no_response: WarningLimiter::new(NO_RESPONSE_WARNING_INTERVAL),
+            other_causes: WarningLimiter::default(),
         }
     }
 }

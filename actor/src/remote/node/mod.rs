@@ -36,7 +36,6 @@ use super::messages::directory_protocol::{DirectoryMsg, PublishedActor};
 use super::messages::remote_message::RemoteMessage;
 use super::session::{NodeIdentity, SessionConfig};
 use super::transport::{TlsIdentity, Transport};
-use super::warning_limiter::WarningLimiter;
 #[cfg(feature = "testkit")]
 use crate::codec::reflection::{MessageType, StoredType};
 use crate::discovery::Topic;
@@ -44,7 +43,7 @@ use crate::refs::ActorRef;
 use crate::sync::Mutex;
 use crate::system::{System, SystemExt};
 use actor_spec::Spawner;
-use dialer::{DialTarget, FailureCause};
+use dialer::{ConnectionWarnings, DialTarget};
 use directory_actor::{DirectoryRegistry, PrefixResolver};
 use peer::LinkHandle;
 use peer_table::PeerTable;
@@ -92,7 +91,7 @@ struct Shared {
     events: Topic<PeerEvent>,
     event_sender: UnboundedSender<PeerEvent>,
     peers: Mutex<PeerTable>,
-    warnings: Mutex<WarningLimiter<(String, FailureCause)>>,
+    warnings: Mutex<ConnectionWarnings>,
 }
 
 type TrustFn = Box<dyn Fn(&str) -> bool + Send + Sync>;
@@ -245,9 +244,9 @@ impl Node {
     /// This is for external failure detectors, such as cluster membership. It has no effect if the
     /// peer is unknown or has reconnected with a later generation than `generation`.
     ///
-    /// The peer is redialed for another minute, and then removed from the [peers](Self::peers). If
-    /// it returns later, one of the two nodes must [connect](Self::connect) again. Cluster
-    /// membership does that by itself.
+    /// The peer is redialed for 10 more minutes, and then removed from the [peers](Self::peers).
+    /// If it returns later, one of the two nodes must [connect](Self::connect) again. Cluster
+    /// membership does that by itself, every 30 s by default.
     #[doc(alias = "quarantine")]
     pub fn mark_down(&self, node: &str, generation: NodeGeneration) {
         let mut peers = self.shared.peers.lock();

@@ -50,7 +50,7 @@ impl Default for SessionConfig {
             heartbeat_interval: secs(3),
             heartbeat_timeout: secs(8),
             down_after: secs(10),
-            forget_after: Some(secs(60)),
+            forget_after: Some(secs(600)),
             idle_timeout: None,
             ack_delay: Duration::from_millis(20),
             max_pending_acks: 256,

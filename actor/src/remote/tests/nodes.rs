@@ -304,9 +304,9 @@ async fn mark_down_takes_effect_immediately_and_peer_can_reconnect() {
 async fn only_a_peer_that_is_marked_down_and_stays_away_is_forgotten() {
     // Whether the peer is marked down, the length of its outage, and its state long after that.
     let cases = [
-        (true, ms(50_000), Some(PeerState::Connected)),
-        (true, ms(70_000), None),
-        (false, ms(600_000), Some(PeerState::Connected)),
+        (true, ms(590_000), Some(PeerState::Connected)),
+        (true, ms(610_000), None),
+        (false, ms(900_000), Some(PeerState::Connected)),
     ];
 
     for (is_marked_down, outage, expected) in cases {

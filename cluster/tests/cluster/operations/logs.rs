@@ -29,7 +29,7 @@ fn bootstrap_names_the_missing_member_and_the_cause() {
             ];
             lines.assert_count(&parts, 2);
             // Gossip and each log dial the missing node several times per second.
-            lines.assert_count(&["WARN", node, "connection failed", "peer=\"cal:7000"], 2);
+            lines.assert_count(&["WARN", node, "connection failed", "peer=\"cal:7000"], 1);
         }
     });
 }
