@@ -267,8 +267,9 @@ pub(crate) const UNKNOWN_FORMAT: &str = "the entities are stored in a format tha
 pub enum Rejection {
     /// The shard has another owner, which has this epoch.
     #[error(
-        "the store has another owner for the shard, with epoch {0}; if this persists, the log of \
-         the shard coordinator was reset, so restore it from a backup"
+        "the store has another owner for the shard, with epoch {0}; check that this node reaches \
+         the leader; if all nodes keep reporting this, the log of the shard coordinator was \
+         reset, so restore it from a backup"
     )]
     Fenced(u64),
     /// The entity type is stored with this number of shards.
