@@ -445,7 +445,8 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     /// Each attempt calls a clone of its closure, which can therefore own a client or an `Arc`.
     ///
     /// `resolve` is called if the outcome of `execute` is unknown. It must return the step's result
-    /// if the step took effect, and otherwise reject the step permanently.
+    /// if the step took effect. Otherwise it must have the receiver reject the step permanently,
+    /// and return [`StepError::confirmed_refusal`]. After any other error, it is called again.
     pub fn pivot<'a, R, F, G>(
         self,
         name: &str,

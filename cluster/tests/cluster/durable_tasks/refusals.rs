@@ -136,3 +136,58 @@ fn refusal_of_a_step_is_final_only_if_it_is_first_or_confirmed() {
             .unwrap();
     });
 }
+
+/// Returns a saga whose pivot loses its first reply, and then gets only unconfirmed refusals. So
+/// does its first resolution. The input is the answer to the second one.
+fn pay_at_pivot() -> SagaDefinition<String, u32> {
+    let first_call = || {
+        let seen = Arc::new(Mutex::new(BTreeSet::new()));
+        move |step: &StepContext<String>| seen.lock().insert(step.id().to_owned())
+    };
+
+    let is_first = first_call();
+    let execute = async move |step: StepContext<String>| {
+        if is_first(&step) {
+            return Err(StepError::unknown("the reply was lost"));
+        }
+        Err(StepError::refused("401"))
+    };
+
+    let is_first = first_call();
+    let resolve = async move |step: StepContext<String>| match step.input().as_str() {
+        _ if is_first(&step) => Err(StepError::refused("401")),
+        "declined" => Err(StepError::confirmed_refusal("declined")),
+        _ => Ok(7),
+    };
+
+    let saga = SagaDefinition::builder("pay").pivot("pay", [], execute, resolve);
+    saga.build().expect("the steps are valid")
+}
+
+#[test]
+fn refusal_of_a_resolution_is_final_only_if_it_is_confirmed() {
+    let setup = async |cluster: Cluster| {
+        let choreography = cluster.choreography("dance", pay_at_pivot(), &["pay"]);
+        let choreography = choreography.await?;
+        let sagas = cluster.sagas("payments", pay_at_pivot()).await?;
+        Ok::<_, Failure>((sagas, choreography))
+    };
+
+    let cases = [
+        ("paid", SagaOutcome::Completed),
+        ("declined", SagaOutcome::Compensated),
+    ];
+    Simulation::new(1, setup).run(0..1, async |sim| {
+        let (sagas, choreography) = &*sim.node(0).await;
+        for (input, expected) in cases {
+            sagas.start(input, input.to_owned()).await.unwrap();
+            let dance = choreography.run(input, input.to_owned());
+            _ = tokio::time::timeout(SECOND, dance).await;
+            sleep(250 * SECOND).await;
+
+            let orchestrated = sagas.outcome(input).await.unwrap();
+            let choreographed = choreography.run(input, input.to_owned()).await.ok();
+            assert_eq!([orchestrated, choreographed], [Some(expected); 2]);
+        }
+    });
+}

@@ -211,7 +211,10 @@ impl Participant {
                     Err(refusal.after_unknown_attempt())
                 }
                 Some(StepKind::Compensatable) => return compensate().await,
-                Some(StepKind::Pivot) => (handlers.resolve)(context()?).await,
+                Some(StepKind::Pivot) => {
+                    let resolution = (handlers.resolve)(context()?).await;
+                    resolution.map_err(StepError::after_unknown_attempt)
+                }
                 _ => Err(refusal),
             },
             result => result,

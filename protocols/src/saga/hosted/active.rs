@@ -603,8 +603,12 @@ impl Active {
         } = attempted;
         let size = size_of_writes(&writes);
 
-        // The resolution of a pivot has looked up the key by definition.
-        let is_in_doubt = handler == Handler::Execute && !self.in_doubt.insert(step);
+        let is_in_doubt = match handler {
+            Handler::Execute => !self.in_doubt.insert(step),
+            // Its request can also be turned away before the receiver looks up the key.
+            Handler::Resolve => true,
+            Handler::Compensate => false,
+        };
         let result = match result {
             Err(error) if is_in_doubt => Err(error.after_unknown_attempt()),
             result => result,
