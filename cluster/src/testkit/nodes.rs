@@ -24,7 +24,7 @@ use super::fault::ClusterFault;
 use super::late::LateRequests;
 use super::late_attempts::LateAttempts;
 use super::service::AnyService;
-use super::trace::Trace;
+use super::trace::{Subscribers, Trace};
 use crate::builder::{ClusterBuilder, ClusterBuilderExt};
 use crate::cluster::Cluster;
 use crate::config::Config;
@@ -58,6 +58,7 @@ pub(super) struct Deployment {
     pub(super) next_release: Option<Setup>,
     pub(super) configure: Rc<dyn Fn(usize, ClusterBuilder) -> ClusterBuilder>,
     pub(super) services: Vec<Arc<dyn AnyService>>,
+    pub(super) subscribers: Rc<Subscribers>,
 }
 
 /// The nodes of one run.
@@ -160,6 +161,7 @@ impl Nodes {
         let traffic = trace.clone();
         world.on_send(move |from, to, bytes| traffic.record_send(from, to, bytes));
 
+        deployment.subscribers.reset(&trace);
         for service in &deployment.services {
             service.reset(&trace);
         }
@@ -225,7 +227,7 @@ impl Nodes {
             self.world.restart_at(&host.name, &host.address()).await;
 
             let system = host.booted.take().expect("a restart boots a process");
-            let subscriber = self.trace.subscriber(&host.name);
+            let subscriber = self.deployment.subscribers.of(&host.name);
             self.world.set_subscriber(&host.name, subscriber);
 
             let monitor = self.monitor.on_start(&host.name);

@@ -22,7 +22,7 @@ use super::fault::ClusterFault;
 use super::nodes::{Deployment, Nodes};
 use super::service::ExternalService;
 use super::simulated_cluster::{RandomFaults, Run, SimulatedCluster, erase};
-use super::trace::{Event, Trace, first_difference, last_events};
+use super::trace::{Event, Subscribers, Trace, first_difference, last_events};
 use crate::builder::ClusterBuilder;
 use crate::cluster::Cluster;
 use crate::monitor::Monitor;
@@ -108,6 +108,7 @@ impl<T: 'static> Simulation<T> {
                 next_release: None,
                 configure: Rc::new(|_, builder| builder),
                 services: Vec::new(),
+                subscribers: Rc::new(Subscribers::new()),
             },
             settle_timeout: Duration::from_secs(60),
             attempt_timeout: Duration::from_secs(5),

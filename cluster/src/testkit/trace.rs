@@ -1,5 +1,6 @@
 //! [`Trace`]: the record of one run, which explains a failure and shows nondeterminism.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 use std::sync::Arc;
@@ -8,6 +9,7 @@ use std::{io, mem};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use tracing::subscriber::NoSubscriber;
 use tracing::{Dispatch, Level};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::writer::MakeWriterExt;
@@ -99,22 +101,60 @@ impl Trace {
         }
     }
 
-    /// Returns a subscriber that records the log of `node`, and its commands and saga steps.
-    pub(super) fn subscriber(&self, node: &str) -> Dispatch {
-        let writer = LogWriter {
-            trace: self.clone(),
+    /// Ends the recording, and returns the events.
+    pub(super) fn finish(&self) -> Vec<Event> {
+        mem::take(&mut *self.events.lock()).unwrap_or_default()
+    }
+}
+
+/// The subscribers that record the logs of the nodes, and their commands and saga steps.
+///
+/// All runs of a simulation share them. Creating a subscriber takes time for each other one that is
+/// alive, and reference cycles in a stopped node can keep its subscriber alive. With one for each
+/// process, the time of a simulation would grow with the square of its seeds.
+pub(super) struct Subscribers {
+    /// The trace of the latest run.
+    trace: Arc<Mutex<Option<Trace>>>,
+    by_node: RefCell<BTreeMap<String, Dispatch>>,
+    /// While there is only one subscriber, tracing disables for good each event that first occurs
+    /// outside of it.
+    _second: Dispatch,
+}
+
+impl Subscribers {
+    pub(super) fn new() -> Self {
+        Self {
+            trace: Arc::default(),
+            by_node: RefCell::default(),
+            _second: Dispatch::new(NoSubscriber::new()),
+        }
+    }
+
+    /// Makes all subscribers record into `trace` from now on.
+    pub(super) fn reset(&self, trace: &Trace) {
+        *self.trace.lock() = Some(trace.clone());
+    }
+
+    pub(super) fn of(&self, node: &str) -> Dispatch {
+        let mut by_node = self.by_node.borrow_mut();
+        let entry = by_node.entry(node.to_owned());
+        entry.or_insert_with(|| self.create(node)).clone()
+    }
+
+    fn create(&self, node: &str) -> Dispatch {
+        let recorder = NodeRecorder {
+            trace: Arc::clone(&self.trace),
             node: node.to_owned(),
         };
+
+        let writer = recorder.clone();
         let make_writer = move || writer.clone();
         let log = tracing_subscriber::fmt::layer()
             .without_time()
             .with_target(false)
             .with_ansi(false)
             .with_writer(make_writer.with_max_level(Level::INFO));
-
-        let trace = self.clone();
-        let node = node.to_owned();
-        let handlers = HandlerEvents(move |line| trace.push(&node, Kind::Handler(line)));
+        let handlers = HandlerEvents(move |line| recorder.push(Kind::Handler(line)));
 
         let filter = Targets::new()
             .with_default(Level::INFO)
@@ -125,24 +165,28 @@ impl Trace {
             .with(filter);
         Dispatch::new(subscriber)
     }
-
-    /// Ends the recording, and returns the events.
-    pub(super) fn finish(&self) -> Vec<Event> {
-        mem::take(&mut *self.events.lock()).unwrap_or_default()
-    }
 }
 
+/// Records the events of one node in the trace of the latest run.
 #[derive(Clone)]
-struct LogWriter {
-    trace: Trace,
+struct NodeRecorder {
+    trace: Arc<Mutex<Option<Trace>>>,
     node: String,
 }
 
-impl io::Write for LogWriter {
+impl NodeRecorder {
+    fn push(&self, kind: Kind) {
+        if let Some(trace) = &*self.trace.lock() {
+            trace.push(&self.node, kind);
+        }
+    }
+}
+
+impl io::Write for NodeRecorder {
     /// The subscriber writes each event with one call.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(line).trim().to_owned();
-        self.trace.push(&self.node, Kind::Log(text));
+        self.push(Kind::Log(text));
         Ok(line.len())
     }
 

@@ -1,8 +1,11 @@
 //! `Simulation` itself: each fault has its effect, and each check can fail.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::ptr;
+use std::rc::Rc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -18,6 +21,8 @@ use greenroom::unstable::journal::{JournalExt, WriteBatch};
 use greenroom::unstable::sim::FaultMix;
 use greenroom::unstable::testkit::SimulatedClusterExt;
 use tokio::time::{Instant, sleep, timeout};
+use tracing::Dispatch;
+use tracing_subscriber::Registry;
 
 use crate::shop::{Counter, CounterCalls as _, add, assert_contains, counters};
 
@@ -476,6 +481,31 @@ fn report_starts_with_the_last_commands_and_steps() {
     assert_eq!(Vec::from_iter(lines.iter().map(|line| line.1)), expected);
     assert_contains(&report, &["last events of n0:"]);
     assert!(!report.contains("hunter2"), "{report}");
+}
+
+/// With a subscriber for each process, every seed would take longer than the one before.
+#[test]
+fn all_runs_and_processes_of_a_node_share_one_subscriber() {
+    // Keeping them alive prevents the reuse of their addresses.
+    let subscribers = Rc::new(RefCell::new(Vec::new()));
+    let seen = Rc::clone(&subscribers);
+    let setup = async move |_| {
+        let subscriber = tracing::dispatcher::get_default(Dispatch::clone);
+        seen.borrow_mut().push(subscriber);
+        Ok::<_, Infallible>(())
+    };
+
+    Simulation::new(3, setup).run(0..2, async |sim| {
+        sim.inject(Crash(0));
+        sim.settle().await;
+    });
+
+    let address = |subscriber: &Dispatch| {
+        let registry = subscriber.downcast_ref::<Registry>();
+        ptr::from_ref(registry.expect("the simulation has set a subscriber"))
+    };
+    let distinct = BTreeSet::from_iter(subscribers.borrow().iter().map(address));
+    assert_eq!(distinct.len(), 3);
 }
 
 #[test]
