@@ -5,10 +5,10 @@ use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::Topic;
 use greenroom::prelude::*;
 use greenroom::remote::{ConnectError, Node};
 use greenroom::supervision::RestartType;
+use greenroom::{SystemExt, Topic};
 use greenroom_protocols_core::gossip::{Gossip, Input, MemberId, MemberState, Message, Output};
 use tokio::sync::Notify;
 
@@ -186,7 +186,12 @@ impl GossipHost {
             MembershipEvent::NameConflict(member) => {
                 return self.probe_name_conflict(Arc::clone(member), ctx);
             }
-            MembershipEvent::LeaveCompleted => ctx.drain(),
+            MembershipEvent::LeaveCompleted => {
+                // The last packets were queued a gossip interval ago. A sender that still has some
+                // cannot reach its peer, and would hold up the shutdown with its attempts.
+                self.senders.values().for_each(|(sender, _)| sender.kill());
+                ctx.drain();
+            }
             _ => {}
         }
 
@@ -211,6 +216,8 @@ impl Host for GossipHost {
     type Message = NameConflictProbe;
 
     async fn started(&mut self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
+        ctx.system().tolerate_loss::<PeerSenderMsg>();
+
         let topic = self.topic.clone();
         let publisher = ctx.spawn("event-publisher", move || EventPublisher(topic.clone()));
         self.publisher = Some(publisher.await?);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::join;
 use greenroom::testkit::run_cluster;
 use greenroom_protocols::membership::{
     BroadcastPayload, MemberId, MemberState, Membership, MembershipEvent, Metadata, NotAMember,
@@ -134,6 +135,29 @@ fn system_shutdown_leaves_the_cluster_gracefully() {
             "{events:?}"
         );
     });
+}
+
+#[test]
+fn gossip_for_unreachable_members_neither_delays_the_leave_nor_is_lost_work() {
+    // The connections fail some seconds into the partition, and each packet then waits for a dial.
+    for seconds in [0, 3, 6, 9, 12, 15, 30] {
+        run_cluster(7, async |cluster| {
+            let members = TestMembers::start(cluster).await;
+            cluster.isolate(&["eve"]);
+            sleep(Duration::from_secs(seconds)).await;
+
+            let eve = members.get("eve");
+            let leave = timeout(Duration::from_secs(3), eve.membership.leave());
+            let (shutdown, left) = join(eve.system.shutdown(), leave).await;
+            assert!(left.is_ok(), "after {seconds} s, the leave is delayed");
+
+            // It can fail all the same, because the peers acknowledge nothing.
+            if let Err(error) = shutdown {
+                assert!(error.lost_work.is_empty(), "after {seconds} s: {error}");
+            }
+            cluster.kill("eve");
+        });
+    }
 }
 
 #[test]
