@@ -143,11 +143,14 @@ impl Loader {
     async fn open(&self, claims: &[(u32, Owner)], failures: u32) -> bool {
         let results = self.claim(claims).await;
 
+        // Without a lease, this node is cut off from the coordinator, which has moved its shards.
+        let may_have_stale_routes = failures < QUIET_ATTEMPTS || !self.node().sharding.has_lease();
+
         let open = async |(index, &(shard, owner)): (usize, &(u32, Owner))| {
             let claim = Ownership::claimed(shard, owner);
             let opened = match results.as_ref().map(|results| results[index]) {
                 Ok(Ok(sequence)) => self.load(claim, sequence).await,
-                Ok(Err(rejection @ Rejection::Fenced(_))) if failures < QUIET_ATTEMPTS => {
+                Ok(Err(rejection @ Rejection::Fenced(_))) if may_have_stale_routes => {
                     Err(Refusal::Unavailable(rejection.to_string()))
                 }
                 Ok(Err(rejection)) => Err(Refusal::failed(rejection)),

@@ -7,16 +7,22 @@ use std::time::Duration;
 
 use greenroom::durable::{DurableConfig, FeedItem, Projection};
 use greenroom::prelude::*;
+use greenroom::sharding::ShardingConfig;
 use greenroom::testkit;
 use greenroom::unstable::durable::EntityRuntime;
 use greenroom::unstable::durable::store::{
     EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture, run_conformance_suite,
 };
-use greenroom::unstable::journal::StorageError;
+use greenroom::unstable::journal::{MemoryDisk, StorageError};
+use greenroom::unstable::sharding::Sharding;
+use greenroom_support::logs::{Filter, Logs};
+use greenroom_support::wait::eventually;
 use parking_lot::Mutex;
 use tokio::time::sleep;
+use tracing::Level;
 
-use super::{Sum, SumCalls as _, start_runtime, start_sharded_runtime};
+use super::{Sum, SumCalls as _, start_log_on, start_runtime, start_sharded_runtime};
+use crate::replicated_log::support::start_sole_node;
 
 /// An entity store in memory.
 #[derive(Debug, Default)]
@@ -243,6 +249,40 @@ fn projection_does_not_skip_a_missing_record() {
             assert!(error.contains(reason), "{error}");
         });
     }
+}
+
+#[test]
+fn later_owner_in_the_store_is_an_error_only_while_the_node_has_a_lease() {
+    let lines = Logs::capture(Filter::Level(Level::ERROR));
+    let error = ["cannot open a shard", "another owner"];
+
+    testkit::run(1, async |system| {
+        let store = Arc::new(CustomStore::default());
+        let later = Owner {
+            epoch: 99,
+            token: 0,
+        };
+        store.claim("sums", 1, &[(0, later)]).await.unwrap();
+
+        // The log has a system of its own, so that the node can lose it.
+        let coordinators = System::new("coordinators");
+        let node = start_sole_node(&system, "shards").await;
+        let log = start_log_on(&coordinators, &node, &MemoryDisk::default()).await;
+        let config = ShardingConfig::default().shard_count(1);
+        let sharding = Sharding::builder(&node, "region").config(config);
+        let sharding = sharding.coordinator_log(&log).start(&system).await.unwrap();
+
+        let runtime = EntityRuntime::new(&system, &sharding, store);
+        let sums = runtime.start(DurableConfig::default(), |_| Sum).await;
+        sums.unwrap().get("ann").add(1).await.unwrap_err();
+        assert!(lines.count(&error) > 0, "the coordinator is wrong");
+
+        coordinators.shutdown().await.unwrap();
+        eventually("the lease has expired", async || !sharding.has_lease()).await;
+        lines.clear();
+        sleep(Duration::from_secs(60)).await;
+        lines.assert_count(&error, 0);
+    });
 }
 
 #[test]

@@ -37,13 +37,23 @@ pub(crate) async fn start_log<A: StateMachine>(
     disk: &MemoryDisk,
 ) -> (Node, ReplicatedLog<A>) {
     let node = start_sole_node(system, name).await;
+    let log = start_log_on(system, &node, disk).await;
+    (node, log)
+}
+
+/// Starts a log on `disk` whose only voter is `node`.
+async fn start_log_on<A: StateMachine>(
+    system: &System,
+    node: &Node,
+    disk: &MemoryDisk,
+) -> ReplicatedLog<A> {
+    let name = node.name();
     let storage = MemoryStorage::with_disk(disk);
     let journals = JournalStore::open(system, &format!("{name}-journals"), storage).await;
     let journal = journals.expect("the store opens").journal(name);
-    let log = ReplicatedLog::builder(&node, name);
+    let log = ReplicatedLog::builder(node, name);
     let log = log.initial_member(name.parse().expect("valid name"), MemberKind::Voter, "");
-    let log = log.start(system, journal).await.expect("the log starts");
-    (node, log)
+    log.start(system, journal).await.expect("the log starts")
 }
 
 /// Starts a runtime with one shard. Its shard map is not kept, so each run has the same epoch, and
