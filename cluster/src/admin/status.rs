@@ -68,12 +68,16 @@ pub(super) async fn members(State(cluster): State<Cluster>) -> Json<Vec<MemberSt
     let survey = Survey::take(&cluster).await;
     let logs = survey.logs();
 
+    // Gossip forgets a node that it cannot reach, but an external store knows that it still runs.
+    let mut addresses = cluster.backend().registered_addresses();
+    addresses.extend(survey.peers.addresses.clone());
+
     let in_logs = logs.values().flat_map(|log| log.members.keys());
-    let names: BTreeSet<_> = in_logs.chain(survey.peers.addresses.keys()).collect();
+    let names: BTreeSet<_> = in_logs.chain(addresses.keys()).collect();
 
     let members = names.into_iter().map(|name| MemberStatus {
         name: name.clone(),
-        address: survey.peers.addresses.get(name).cloned(),
+        address: addresses.get(name).cloned(),
         roles: logs
             .iter()
             .filter_map(|(log, status)| Some(((*log).to_owned(), *status.members.get(name)?)))

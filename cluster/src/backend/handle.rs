@@ -1,5 +1,7 @@
 //! [`Backend`]: supplies the logs, the election, the journals and the stores of a node.
 
+#[cfg(feature = "axum")]
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -122,6 +124,16 @@ impl Backend {
             #[cfg(any(feature = "etcd", feature = "postgres"))]
             Logs::External(member) => member.peers(),
             _ => Vec::new(),
+        }
+    }
+
+    /// Returns the addresses of the [registered peers](Self::registered_peers), by their names.
+    #[cfg(feature = "axum")]
+    pub(crate) fn registered_addresses(&self) -> BTreeMap<String, String> {
+        match &self.providers.logs {
+            #[cfg(any(feature = "etcd", feature = "postgres"))]
+            Logs::External(member) => member.peer_addresses(),
+            _ => BTreeMap::new(),
         }
     }
 

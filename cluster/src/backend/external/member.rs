@@ -1,5 +1,7 @@
 //! [`Member`]: registers a node in an external store, keeps its session running, and starts logs.
 
+#[cfg(feature = "axum")]
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::ready;
 use std::pin::pin;
@@ -246,6 +248,12 @@ impl Member {
     /// Returns some of the other members, each with the time for which it has been registered.
     pub(crate) fn peers(&self) -> Vec<(String, Duration)> {
         self.state.lock().peers.ages()
+    }
+
+    /// Returns the addresses of the other members, by their names.
+    #[cfg(feature = "axum")]
+    pub(crate) fn peer_addresses(&self) -> BTreeMap<String, String> {
+        self.state.lock().peers.addresses()
     }
 
     /// Returns the voters of the replicator `name`.

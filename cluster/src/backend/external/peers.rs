@@ -49,6 +49,12 @@ impl Peers {
         addresses.take(MAX_SEEDS).collect()
     }
 
+    #[cfg(feature = "axum")]
+    pub(super) fn addresses(&self) -> BTreeMap<String, String> {
+        let address = |(name, peer): (&String, &Peer)| (name.clone(), peer.address.clone());
+        self.0.iter().map(address).collect()
+    }
+
     /// Returns the names, each with the time for which it has been registered.
     pub(super) fn ages(&self) -> Vec<(String, Duration)> {
         let age = |(name, peer): (&String, &Peer)| (name.clone(), peer.registered_at.elapsed());

@@ -11,15 +11,18 @@ use greenroom::crdt::{GCounter, ReplicatorConfig};
 use greenroom::postgres::Postgres;
 use greenroom::replicated_log::{KeyValue, KvCommand};
 use greenroom::two_phase::{ParticipantKey, PostgresResource, SqlOperation};
+use greenroom::unstable::admin::MemberStatus;
 use greenroom_support::logs::{Filter, Logs};
 use greenroom_support::postgres::Server;
 use greenroom_support::wait::eventually;
+use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 use tracing::Level;
 
 use super::{lock_token, node, server};
+use crate::admin::{call, with_admin_api};
 use crate::orders::Services;
 use crate::shop::{add, assert_contains, counters, start, stop, wait_until_ready};
 
@@ -141,7 +144,7 @@ async fn nodes_that_cannot_reach_each_other_say_so_and_have_one_leader() {
     let server = server();
     let closed = greenroom_support::ports::reserve();
     let firewalled = || {
-        let builder = node(&server.connection_string());
+        let builder = with_admin_api(node(&server.connection_string()));
         start(builder.configure_node(move |node| node.map_address(move |_| closed.to_string())))
     };
 
@@ -157,6 +160,16 @@ async fn nodes_that_cannot_reach_each_other_say_so_and_have_one_leader() {
     eventually("the second node says why it is not ready", says_so).await;
     let have_warned = async || logs.count(&["cannot be reached", "node.advertise"]) == 2;
     eventually("each node has warned once", have_warned).await;
+
+    let response = call(&first, Method::GET, "members").await;
+    let members: Vec<MemberStatus> = response.json().await.unwrap();
+    let listed = members
+        .iter()
+        .find(|member| member.name == second.node().name());
+    assert!(
+        listed.is_some_and(|member| member.address.is_some() && member.status.is_none()),
+        "the second node is not listed as unreachable: {members:?}"
+    );
 
     let tokens = BTreeSet::from([lock_token(&first).await, lock_token(&second).await]);
     assert_eq!(tokens.len(), 2);
