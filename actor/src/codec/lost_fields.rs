@@ -14,7 +14,8 @@ use super::{Error, SET};
 type Result<T = ()> = std::result::Result<T, Error>;
 
 const LOST_FIELD_MESSAGE: &str = "the type does not keep this field; restore it, add \
-    `#[serde(alias)]`, or migrate from the former type";
+    `#[serde(alias)]`, or migrate from the former type; if a later release has written it, deploy \
+    that release";
 
 const NULL: &[u8] = &[0xf6];
 
