@@ -100,7 +100,8 @@ impl RaiseClusterId {
         output.print(&json!({ "cluster_id": id }), || {
             format!(
                 "The cluster has the ID {id}. Start the nodes. Their work is paused until you run \
-                 `greenroom tasks resume`."
+                 `greenroom tasks resume`. Keep clients out until then, because a lost request \
+                 that is repeated can have its effects a second time."
             )
         })
     }
