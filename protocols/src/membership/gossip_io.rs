@@ -5,12 +5,14 @@ use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use greenroom::prelude::*;
 use greenroom::remote::{ConnectError, Node};
 use greenroom::supervision::RestartType;
 use greenroom::{SystemExt, Topic};
 use greenroom_protocols_core::gossip::{Gossip, Input, MemberId, MemberState, Message, Output};
 use tokio::sync::Notify;
+use tokio::time::timeout;
 
 use super::peer_sender::{
     GossipPacket, PUBLISHED_NAME, PeerSender, PeerSenderMsg, SendQueue, published_name_at,
@@ -25,6 +27,9 @@ const SEND_QUEUE_CAPACITY: usize = 8;
 
 /// How long a node that has left may finish in-flight work before it is marked down.
 const LEAVE_GRACE_PERIOD: Duration = Duration::from_secs(10);
+
+/// How long the packets that announce a leave have to reach a connection, which may need a dial.
+const LAST_SEND_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Sends the gossip state machine's messages, and applies and publishes its events.
 pub(super) struct GossipHost {
@@ -122,6 +127,21 @@ impl GossipHost {
         Ok(())
     }
 
+    /// Kills the senders that have not finished after [`LAST_SEND_TIMEOUT`]. One that cannot reach
+    /// its peer would otherwise dial for each packet, and hold up the shutdown.
+    fn limit_last_sends(&self, system: &System) {
+        let senders = self.senders.values();
+        let senders: Vec<_> = senders.map(|(sender, _)| sender.clone()).collect();
+
+        // The senders stop only after their parent's own tasks, so this is a task of the system.
+        system.spawn_task(async move {
+            let finished = join_all(senders.iter().map(ActorRef::terminated));
+            if timeout(LAST_SEND_TIMEOUT, finished).await.is_err() {
+                senders.iter().for_each(ActorRef::kill);
+            }
+        });
+    }
+
     /// Marks a member that has left as down after [`LEAVE_GRACE_PERIOD`]. It is no longer probed,
     /// so nothing else would detect its failure.
     fn schedule_mark_down(&self, id: MemberId, ctx: &mut Context<Driver<Self>>) -> ActorResult {
@@ -187,9 +207,7 @@ impl GossipHost {
                 return self.probe_name_conflict(Arc::clone(member), ctx);
             }
             MembershipEvent::LeaveCompleted => {
-                // The last packets were queued a gossip interval ago. A sender that still has some
-                // cannot reach its peer, and would hold up the shutdown with its attempts.
-                self.senders.values().for_each(|(sender, _)| sender.kill());
+                self.limit_last_sends(&ctx.system());
                 ctx.drain();
             }
             _ => {}

@@ -138,6 +138,33 @@ fn system_shutdown_leaves_the_cluster_gracefully() {
 }
 
 #[test]
+fn leave_reaches_the_members_after_a_short_outage() {
+    run_cluster(8, async |cluster| {
+        let members = TestMembers::start(cluster).await;
+        let ann = members.get("ann");
+        ann.take_events();
+
+        cluster.isolate(&["eve"]);
+        for name in NODES.into_iter().filter(|name| *name != "eve") {
+            cluster.reset_connections(name, "eve");
+        }
+        let heal = async {
+            sleep(Duration::from_secs(1)).await;
+            cluster.heal_all();
+        };
+        let (left, ()) = join(members.get("eve").membership.leave(), heal).await;
+        left.expect("eve is a member");
+
+        sleep(Duration::from_secs(60)).await;
+        let events = ann.take_events();
+        assert!(
+            matches!(events.last(), Some(MembershipEvent::Left(_))),
+            "{events:?}"
+        );
+    });
+}
+
+#[test]
 fn gossip_for_unreachable_members_neither_delays_the_leave_nor_is_lost_work() {
     // The connections fail some seconds into the partition, and each packet then waits for a dial.
     for seconds in [0, 3, 6, 9, 12, 15, 30] {
@@ -147,7 +174,7 @@ fn gossip_for_unreachable_members_neither_delays_the_leave_nor_is_lost_work() {
             sleep(Duration::from_secs(seconds)).await;
 
             let eve = members.get("eve");
-            let leave = timeout(Duration::from_secs(3), eve.membership.leave());
+            let leave = timeout(Duration::from_secs(6), eve.membership.leave());
             let (shutdown, left) = join(eve.system.shutdown(), leave).await;
             assert!(left.is_ok(), "after {seconds} s, the leave is delayed");
 
