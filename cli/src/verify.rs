@@ -39,9 +39,10 @@ impl Verify {
         let mut nodes = Vec::from_iter(self.node);
         if nodes.is_empty() {
             for member in client.get::<Vec<MemberStatus>>(&["members"]).await? {
-                match member.address {
-                    Some(_) => nodes.push(member.name),
-                    None => output.warn(&format!("{} is not running", member.name)),
+                match (member.status, member.address) {
+                    (Some(_), _) => nodes.push(member.name),
+                    (None, Some(_)) => output.warn(&format!("{} is unreachable", member.name)),
+                    (None, None) => output.warn(&format!("{} is not running", member.name)),
                 }
             }
         }
