@@ -39,10 +39,12 @@ impl Verify {
         let mut nodes = Vec::from_iter(self.node);
         if nodes.is_empty() {
             for member in client.get::<Vec<MemberStatus>>(&["members"]).await? {
-                match (member.status, member.address) {
-                    (Some(_), _) => nodes.push(member.name),
-                    (None, Some(_)) => output.warn(&format!("{} is unreachable", member.name)),
-                    (None, None) => output.warn(&format!("{} is not running", member.name)),
+                // A node that has a replica must answer, or its data would go unchecked.
+                let can_skip = member.status.is_none() && member.roles.is_empty();
+                match member.address {
+                    Some(_) if can_skip => output.warn(&format!("{} is unreachable", member.name)),
+                    Some(_) => nodes.push(member.name),
+                    None => output.warn(&format!("{} is not running", member.name)),
                 }
             }
         }
