@@ -2,6 +2,10 @@
 //!
 //! The guide is `docs/actors/codec.md` in the repository.
 
+// The mapping from serde to CBOR is our own, because it is a stored format, and because
+// minicbor-serde 0.7 cannot read back some values: a JSON `null` becomes `[]`, as with cbor4ii 1.2,
+// and a `char` in an internally tagged enum fails to decode.
+
 mod de;
 mod error;
 #[cfg(feature = "testkit")]
