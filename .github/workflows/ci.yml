@@ -53,8 +53,8 @@ jobs:
         with:
           path: target/book
 
-  # The merge gate has no time for these steps of the full tier.
-  lints:
+  # This step of the full tier builds nothing, so it also runs for each change.
+  dependencies:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
@@ -62,11 +62,10 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/rust
-      - run: sudo apt-get update -q && sudo apt-get install -y -q libprotobuf-dev protobuf-compiler
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: .ci/run clippy api dependencies
+      - run: .ci/run dependencies
 
   # What a new user runs. `.ci/run` needs Linux.
   readme:
