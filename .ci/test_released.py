@@ -1,0 +1,59 @@
+"""Tests the copy of the last release, and which entries of the changelog announce a change."""
+
+import unittest
+
+import released
+
+CHANGELOG = """\
+## Unreleased
+
+### Upgrading
+
+- `a::One`, `a::Two` and
+  `greenroom/cron`: use `a::Step`.
+
+### Changed
+
+- `a::Mentioned`: is faster.
+
+## 0.2.0 - 2027-03-01
+
+### Upgrading
+
+- `a::Dated`: remove the call.
+
+## 0.1.0 - 2027-01-08
+
+### Upgrading
+
+- `a::Old`: remove the call.
+"""
+
+
+class Changelog(unittest.TestCase):
+    def test_only_the_names_before_an_upgrade_step_count(self) -> None:
+        self.assertEqual(released.announced(CHANGELOG, "0.2.0"), {"a::One", "a::Two", "greenroom/cron"})
+
+    def test_a_dated_entry_counts_until_its_release_is_recorded(self) -> None:
+        self.assertIn("a::Dated", released.announced(CHANGELOG, "0.1.0"))
+        self.assertNotIn("a::Old", released.announced(CHANGELOG, "0.1.0"))
+
+    def test_an_entry_without_a_step_is_refused(self) -> None:
+        for rest in ["", ":", " is gone."]:
+            with self.assertRaisesRegex(SystemExit, "the upgrade step"):
+                released.announced(CHANGELOG.replace(": use `a::Step`.", rest), "0.2.0")
+
+    def test_the_release_needs_its_heading(self) -> None:
+        with self.assertRaisesRegex(SystemExit, "needs the heading"):
+            released.announced(CHANGELOG.replace("0.2.0", "0.2.0-rc.1"), "0.2.0")
+
+
+class Archive(unittest.TestCase):
+    def test_it_names_its_commit_and_has_the_nested_guides(self) -> None:
+        release = released.load()
+        self.assertRegex(release.commit, "^[0-9a-f]{40}$")
+        self.assertIn("docs/actors/first_actor.md", release.files)
+
+
+if __name__ == "__main__":
+    unittest.main()
