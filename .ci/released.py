@@ -11,6 +11,7 @@ import subprocess
 import sys
 import tarfile
 import tomllib
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -19,6 +20,7 @@ ARCHIVE = ROOT / ".ci/released.tar.gz"
 MANIFESTS = ["Cargo.toml", "resilience/Cargo.toml"]
 PAGES = ["README.md", "resilience/README.md", "docs/*.md"]
 
+RUST_BLOCK = re.compile(r"^ *```rust(?P<attributes>[^\n]*)\n(?P<code>.*?)^ *```$", re.M | re.S)
 UPGRADING = re.compile(r"^### Upgrading\n(.*?)(?=^#{1,3} |\Z)", re.M | re.S)
 LIST_ITEM = re.compile(r"^- (.*(?:\n  .*)*)", re.M)
 NAMES_AND_STEP = re.compile(r"(`[^`]+`(?:(?:,| and|, and) `[^`]+`)*): \S")
@@ -33,6 +35,14 @@ class Release:
     @property
     def version(self) -> str:
         return tomllib.loads(self.files["Cargo.toml"])["workspace"]["package"]["version"]
+
+    def rust_blocks(self) -> Iterator[tuple[str, str]]:
+        """Yields the place, as `PAGE:LINE`, and the code of each block that is a doctest."""
+        for page, text in self.files.items():
+            for block in RUST_BLOCK.finditer(text):
+                line = text.count("\n", 0, block.start()) + 1
+                if not re.search("ignore|compile_fail", block["attributes"]):
+                    yield f"{page}:{line}", block["code"]
 
     def __str__(self) -> str:
         return f"{self.version} ({self.commit[:8]})"

@@ -54,6 +54,12 @@ class Archive(unittest.TestCase):
         self.assertRegex(release.commit, "^[0-9a-f]{40}$")
         self.assertIn("docs/actors/first_actor.md", release.files)
 
+    def test_only_the_doctests_of_a_page_are_its_blocks(self) -> None:
+        infos = ["rust", "rust,ignore", "toml", "rust,no_run"]
+        page = "# Title\n" + "".join(f"```{info}\ncode {number}\n```\n" for number, info in enumerate(infos))
+        blocks = released.Release("", {"a.md": page}).rust_blocks()
+        self.assertEqual(list(blocks), [("a.md:2", "code 0\n"), ("a.md:11", "code 3\n")])
+
 
 if __name__ == "__main__":
     unittest.main()
