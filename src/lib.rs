@@ -91,7 +91,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-// These modules list the stable API by name. `.ci/api` counts it, and writes it to `api.txt`.
+// These modules list the stable API. `.ci/api` counts it, and writes it to `api.txt`.
 #[cfg(feature = "cache")]
 pub mod cache;
 #[cfg(feature = "protocols")]

@@ -25,6 +25,8 @@
 //! # Ok::<(), greenroom_resilience::ConfigError>(())
 //! ```
 //!
+//! The guide is `docs/resilience/retry.md` in the repository.
+//!
 //! [1]: https://aws.amazon.com/blogs/architecture/exponential-backoff-and-jitter/
 
 mod jitter;

@@ -21,6 +21,8 @@ type BoxError = Box<dyn Error + Send + Sync>;
 /// Its error is either that of the inner body, which counts as a failure, or a timeout that
 /// downcasts to [`Rejected`].
 ///
+/// Requires the feature `http`.
+///
 /// # Panics
 ///
 /// If the call has a timeout, the body must be polled in a tokio runtime with timers enabled.

@@ -52,6 +52,7 @@ impl<K, Q, R> PipelineLayer<K, Q, R> {
 
 /// A [`PipelineLayer`] whose calls last until the HTTP response body ends. Created by
 /// [`PipelineLayer::until_body_ends`].
+#[cfg(feature = "http")]
 #[derive(Debug, Clone)]
 #[must_use = "a layer does nothing until it is applied to a service"]
 pub struct BodyLayer<K, Q, R>(PipelineLayer<K, Q, R>);
@@ -65,6 +66,7 @@ impl<S, K: Clone, Q: Clone, R: Clone> Layer<S> for BodyLayer<K, Q, R> {
 }
 
 /// A [`PipelineService`] whose responses have a [`ResponseBody`]. Created by [`BodyLayer`].
+#[cfg(feature = "http")]
 #[derive(Debug, Clone)]
 pub struct BodyService<S, K, Q, R>(PipelineService<S, K, Q, R>);
 
@@ -90,6 +92,8 @@ where
 }
 
 /// The response future of a [`BodyService`].
+///
+/// Requires the feature `http`.
 ///
 /// # Panics
 ///

@@ -1,5 +1,9 @@
 //! Loading, validation and hot reloading of configuration files.
 //!
+//! [`Registry::load`](crate::Registry::load) loads a TOML or JSON file once, and
+//! [`Registry::watch`](crate::Registry::watch) reloads it when it changes. A valid file results in
+//! [`ConfigChanges`]. An invalid one changes nothing, and results in a [`ConfigFileError`].
+//!
 //! The file format is described in `docs/resilience/registry.md` in the repository.
 //!
 //! # Examples
