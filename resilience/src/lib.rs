@@ -122,6 +122,7 @@ pub mod coalesce;
 mod config_error;
 pub mod deadline;
 mod error_classifiers;
+mod eviction;
 pub mod fallback;
 #[cfg(feature = "tonic")]
 pub mod grpc;
@@ -129,7 +130,6 @@ pub mod hedge;
 #[cfg(feature = "http")]
 pub mod http;
 mod lock_backoff;
-mod lru;
 #[cfg(feature = "parsing")]
 mod parsing;
 pub mod pipeline;

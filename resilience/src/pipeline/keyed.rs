@@ -25,8 +25,11 @@ use super::reloadable::PolicyGuard;
 use crate::clock::CachedNow;
 use crate::config_error::ConfigError;
 use crate::error_classifiers::ErrorClassifiers;
+use crate::eviction::{LruMap, remove_cheapest, rotate_to_unused};
 use crate::lock_backoff::lock_with_backoff;
-use crate::lru::{LruMap, MAX_KEYS};
+
+/// The maximum capacity, which is also that of the keyed rate limiter.
+const MAX_KEYS: usize = u32::MAX as usize - 1;
 
 /// A bounded map with one pipeline per key, all built from one builder. Use it for a circuit
 /// breaker per host, a bulkhead per tenant or a rate limit per client.
@@ -117,7 +120,7 @@ impl<K: Hash + Eq> KeyedPipeline<K> {
         builder.clone().build()?;
 
         let table = Table {
-            entries: LruMap::new(),
+            entries: LruMap::default(),
             created: 0,
             evicted: 0,
             rejected: 0,
@@ -239,22 +242,22 @@ impl<K: Hash + Eq> Table<K> {
         K: Borrow<Q>,
         Q: Hash + Eq + ?Sized,
     {
-        let slot = self.entries.find(key)?;
-        self.entries.touch(slot);
-        Some(self.entries.value(slot).clone())
+        self.entries.to_back(key).cloned()
     }
 
     /// Evicts and returns one entry, or returns `None` if it finds none that is not in use.
     fn evict(&mut self) -> Option<(K, Pipeline)> {
         let is_in_use = |pipeline: &Pipeline| eviction_cost(pipeline) == EvictionCost::ActiveState;
-        self.entries.oldest_unused(is_in_use)?;
+        if !rotate_to_unused(&mut self.entries, is_in_use) {
+            return None;
+        }
 
         // The candidate costs no more than the oldest entry, so it is not in use either.
-        let (slot, cost) = self.entries.eviction_candidate(eviction_cost)?;
+        let (entry, cost) = remove_cheapest(&mut self.entries, eviction_cost)?;
         if cost != EvictionCost::Free {
             self.evicted += 1;
         }
-        Some(self.entries.remove(slot))
+        Some(entry)
     }
 }
 

@@ -11,10 +11,10 @@ use super::reservation::{RateLimited, Reservation};
 use super::sliding_window::SlidingWindow;
 use super::token_bucket::TokenBucket;
 use crate::config_error::ConfigError;
-use crate::lru::LruMap;
+use crate::eviction::{LruMap, remove_cheapest, rotate_to_unused};
 
 /// The default key capacity. It exceeds the number of clients that one process serves while a
-/// bucket refills, and takes about 7 MB with integer keys.
+/// bucket refills, and takes about 10 MB with integer keys.
 const DEFAULT_CAPACITY: usize = 100_000;
 
 /// A rate limiter that applies the same limit to each key separately, in bounded memory.
@@ -106,7 +106,7 @@ macro_rules! with_key_map {
 
 impl<K: Hash + Eq> KeyedRateLimiter<K> {
     /// Creates a limiter with a capacity of 100,000 keys, which is more active clients than most
-    /// processes have. Memory is allocated on demand, up to about 7 MB with integer keys.
+    /// processes have. Memory is allocated on demand, up to about 10 MB with integer keys.
     ///
     /// # Errors
     ///
@@ -135,8 +135,8 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
             evicted: 0,
             rejected: 0,
             keys: match config.algorithm {
-                Algorithm::TokenBucket => KeyMap::Bucket(LruMap::new()),
-                Algorithm::SlidingWindow => KeyMap::Window(LruMap::new()),
+                Algorithm::TokenBucket => KeyMap::Bucket(LruMap::default()),
+                Algorithm::SlidingWindow => KeyMap::Window(LruMap::default()),
             },
         })
     }
@@ -184,9 +184,8 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
         let capacity = self.capacity;
 
         with_key_map!(&mut self.keys, keys => {
-            if let Some(slot) = keys.find(key) {
-                keys.touch(slot);
-                return keys.value_mut(slot).try_reserve(rate, cost, now);
+            if let Some(state) = keys.to_back(key) {
+                return state.try_reserve(rate, cost, now);
             }
 
             let (reservation, meter) = reserve_for_new_key(rate, cost, now)?;
@@ -233,10 +232,10 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
         }
 
         with_key_map!(&mut self.keys, keys => {
-            if let Some(slot) = keys.find(key)
-                && keys.value(slot).generation == reservation.generation
+            if let Some(state) = keys.get_mut(key)
+                && state.generation == reservation.generation
             {
-                keys.value_mut(slot).meter.refund(&self.rate, &reservation);
+                state.meter.refund(&self.rate, &reservation);
             }
         });
     }
@@ -253,13 +252,8 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
 
         with_key_map!(&mut self.keys, keys => {
             let before = keys.len();
-            // Iterate in reverse, so that an entry that `remove` moves into the freed slot has
-            // already been visited.
-            for slot in (0..before as u32).rev() {
-                if keys.value(slot).meter.is_idle(rate, now) {
-                    keys.remove(slot);
-                }
-            }
+            // `retain` would drop the keys in the random order of the hash table.
+            keys.retain_with_order(|_, state| !state.meter.is_idle(rate, now));
             before - keys.len()
         })
     }
@@ -272,8 +266,8 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
         Q: Hash + Eq + ?Sized,
     {
         let now = self.last_now.max(now);
-        with_key_map!(&self.keys, keys => match keys.find(key) {
-            Some(slot) => keys.value(slot).meter.available(&self.rate, now),
+        with_key_map!(&self.keys, keys => match keys.get(key) {
+            Some(state) => state.meter.available(&self.rate, now),
             None => self.rate.capacity,
         })
     }
@@ -325,14 +319,15 @@ fn remove_one<K: Hash + Eq, M: Meter>(
     now: Duration,
 ) -> Option<bool> {
     let is_in_use = |state: &KeyState<M>| !state.meter.is_idle(rate, now);
-    let (slot, was_in_use) = if may_evict {
-        keys.eviction_candidate(is_in_use)?
+    if may_evict {
+        let (_, was_in_use) = remove_cheapest(keys, is_in_use)?;
+        Some(was_in_use)
+    } else if rotate_to_unused(keys, is_in_use) {
+        keys.pop_front();
+        Some(false)
     } else {
-        (keys.oldest_unused(is_in_use)?, false)
-    };
-
-    keys.remove(slot);
-    Some(was_in_use)
+        None
+    }
 }
 
 /// Omits the keys, because they may be addresses or personal names.
