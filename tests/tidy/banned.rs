@@ -81,9 +81,15 @@ pub(crate) fn check_copyable(source: &Source) -> Vec<String> {
 }
 
 fn is_published(source: &Source) -> bool {
-    ["actor/", "cluster/", "protocols/", "resilience/"]
-        .iter()
-        .any(|dir| source.path.starts_with(dir))
+    [
+        "actor/",
+        "cluster/",
+        "machine/",
+        "protocols/",
+        "resilience/",
+    ]
+    .iter()
+    .any(|dir| source.path.starts_with(dir))
 }
 
 /// Reports `select!` without `biased`, which polls its branches in an order drawn from tokio's

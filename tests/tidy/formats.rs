@@ -18,7 +18,7 @@ const INCLUDED: [&str; 8] = [
     "actor/src/trace/",
     "cluster/src/",
     "protocols/core/src/",
-    "protocols/machine/src/",
+    "machine/src/",
     "protocols/src/",
 ];
 
