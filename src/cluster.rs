@@ -31,9 +31,11 @@ pub use greenroom_cluster::{
     Cluster, ClusterBuilder, ClusterError, Election, Lock, NotReady, Retired,
 };
 #[doc(inline)]
-pub use greenroom_protocols::{
-    ConfigError, inspect::Sample, inspect::Statistics, journal::Journal,
-};
+pub use greenroom_durable::inspect::{Sample, Statistics};
+#[doc(inline)]
+pub use greenroom_protocols::ConfigError;
+#[doc(inline)]
+pub use greenroom_protocols::journal::Journal;
 
 pub mod backup {
     //! Online backups, and disaster recovery from a backup or from one surviving node.
@@ -65,5 +67,5 @@ pub mod backup {
         TransferredType, force_new_cluster, restore, verify,
     };
     #[doc(inline)]
-    pub use greenroom_protocols::backup::BackupError;
+    pub use greenroom_durable::backup::BackupError;
 }

@@ -37,14 +37,14 @@
 
 #[cfg(feature = "postgres")]
 #[doc(inline)]
-pub use greenroom_protocols::durable::ProjectionTransaction;
+pub use greenroom_durable::ProjectionTransaction;
 #[doc(hidden)] // For generated code.
-pub use greenroom_protocols::durable::{
+pub use greenroom_durable::{
     AttemptFuture, DetectRejection, EncodedOutcome, HandlerReply, Output, Probe, ReplyOf,
     ReplyType, ReplyTypes, SkipReplyType, TaskArgument, TaskKind, TaskResult, Yields,
 };
 #[doc(inline)]
-pub use greenroom_protocols::durable::{
+pub use greenroom_durable::{
     Call, Change, CommandError, CommandTarget, DurableConfig, DurableEntities, DurableEntity,
     EntityContext, EntityRef, FeedItem, NewTask, NoEvents, Outbox, Outgoing, Projection,
     ProjectionAction, ProjectionRef, ProjectionStatus, Question, RecordedEvent, SagaName, Schedule,
@@ -53,4 +53,4 @@ pub use greenroom_protocols::durable::{
 };
 #[cfg(any(feature = "postgres", feature = "testkit"))]
 #[doc(inline)]
-pub use greenroom_protocols::durable::{Inbox, InboxCommand, InboxMessage};
+pub use greenroom_durable::{Inbox, InboxCommand, InboxMessage};

@@ -39,9 +39,9 @@
 
 #[cfg(any(feature = "postgres", feature = "testkit"))]
 #[doc(inline)]
-pub use greenroom_protocols::saga::InboxSaga;
+pub use greenroom_durable::saga::InboxSaga;
 #[doc(inline)]
-pub use greenroom_protocols::saga::{
+pub use greenroom_durable::saga::{
     Aborted, ActiveSaga, AdmissionConfig, AdmissionInfo, Choreography, FailedStep, HistoryEvent,
     HistoryEventKind, IdempotencyKey, IdempotencyTable, LockConflict, ReceiverError, SagaConfig,
     SagaDefinition, SagaDefinitionBuilder, SagaError, SagaName, SagaOutcome, SagaSignal, SagaState,

@@ -35,4 +35,4 @@ pub use greenroom_cluster::testkit::{
 };
 #[cfg(feature = "protocols")]
 #[doc(inline)]
-pub use greenroom_protocols::durable::{MemoryInbox, MemoryTransaction};
+pub use greenroom_durable::{MemoryInbox, MemoryTransaction};

@@ -24,7 +24,10 @@
 pub use greenroom_cluster::admin;
 #[cfg(feature = "protocols")]
 #[doc(inline)]
-pub use greenroom_protocols::{backup, inspect, journal};
+pub use greenroom_durable::{backup, inspect};
+#[cfg(feature = "protocols")]
+#[doc(inline)]
+pub use greenroom_protocols::journal;
 #[doc(hidden)] // For the `greenroom` command and the tests.
 pub use greenroom_resilience::unstable as resilience;
 #[cfg(feature = "testkit")]
@@ -78,7 +81,7 @@ pub mod crdt {
 #[cfg(feature = "protocols")]
 pub mod durable {
     #[doc(inline)]
-    pub use greenroom_protocols::durable::{
+    pub use greenroom_durable::{
         EntityInfo, EntityRuntime, ParkedMessage, TaskInfo, TimerInfo, store,
     };
 }
@@ -110,9 +113,9 @@ pub mod pbft {
 #[cfg(feature = "postgres")]
 pub mod postgres {
     #[doc(inline)]
-    pub use greenroom_protocols::postgres::{
-        Database, Databases, MoveStep, PostgresPool, PostgresTransaction, ShardRange, move_shards,
-    };
+    pub use greenroom_durable::postgres::{Database, Databases, MoveStep, move_shards};
+    #[doc(inline)]
+    pub use greenroom_protocols::postgres::{PostgresPool, PostgresTransaction, ShardRange};
 }
 
 /// A global rate limiter without a `Cluster`.
@@ -144,7 +147,7 @@ pub mod replicated_log {
 #[cfg(feature = "protocols")]
 pub mod saga {
     #[doc(inline)]
-    pub use greenroom_protocols::saga::{AnySagas, ChoreographyExt, SagasExt};
+    pub use greenroom_durable::saga::{AnySagas, ChoreographyExt, SagasExt};
 }
 
 /// Sharding without a `Cluster`.

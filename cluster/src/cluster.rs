@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use greenroom::System;
 use greenroom::remote::Node;
+use greenroom_durable::EntityRuntime;
+use greenroom_durable::release::ReleaseCheck;
+use greenroom_durable::saga::AnySagas;
 use greenroom_protocols::Membership;
-use greenroom_protocols::durable::EntityRuntime;
 use greenroom_protocols::journal::Journal;
-use greenroom_protocols::release::ReleaseCheck;
-use greenroom_protocols::saga::AnySagas;
 use greenroom_protocols::two_phase::Coordinator;
 use greenroom_resilience::Pipeline;
 use parking_lot::Mutex;

@@ -14,14 +14,19 @@ use greenroom::codec::reflection::MessageType;
 use greenroom::remote::NodeExt;
 use greenroom::remote::RemoteMessage;
 use greenroom::{Actor, ActorRef, Failure, KeyedActors, SpawnKeyedActors};
+use greenroom_durable::EntityRuntime;
+use greenroom_durable::inspect::{ClusterInfo, Inspector};
+#[cfg(feature = "testkit")]
+use greenroom_durable::saga::reflection::SagaDefinitionExt;
+use greenroom_durable::saga::{
+    AnySagas, Choreography, ChoreographyExt, SagaDefinition, SagaName, Sagas, SagasExt,
+};
 #[cfg(feature = "cache")]
 use greenroom_protocols::cache::{DistributedCache, DistributedCacheConfig, DistributedCacheExt};
 #[cfg(feature = "consistency")]
 use greenroom_protocols::consistency::{ConsistencyError, ConsistentLog};
 #[cfg(feature = "crdt")]
 use greenroom_protocols::crdt::{Crdt, Data, Replicator, ReplicatorConfig};
-use greenroom_protocols::durable::EntityRuntime;
-use greenroom_protocols::inspect::{ClusterInfo, Inspector};
 #[cfg(feature = "paxos")]
 use greenroom_protocols::paxos::{PaxosRegister, PaxosRegisterExt};
 #[cfg(feature = "pbft")]
@@ -31,11 +36,6 @@ use greenroom_protocols::rate_limit::{
     GlobalRateLimitConfig, GlobalRateLimiter, GlobalRateLimiterExt,
 };
 use greenroom_protocols::replicated_log::{Leadership, ReplicatedLog, StateMachine};
-#[cfg(feature = "testkit")]
-use greenroom_protocols::saga::reflection::SagaDefinitionExt;
-use greenroom_protocols::saga::{
-    AnySagas, Choreography, ChoreographyExt, SagaDefinition, SagaName, Sagas, SagasExt,
-};
 use greenroom_protocols::sharding::{ShardLease, Sharding};
 use greenroom_protocols::two_phase::{
     Coordinator, CoordinatorExt, Participant, ParticipantKey, ParticipantKeyExt, ResourceManager,
@@ -783,7 +783,7 @@ impl Cluster {
     }
 
     /// Starts a component, and adds its statistics to the inspector and the metrics.
-    fn start_with_statistics<S: greenroom_protocols::inspect::Statistics>(
+    fn start_with_statistics<S: greenroom_durable::inspect::Statistics>(
         &self,
         kind: &str,
         name: &str,

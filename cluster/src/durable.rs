@@ -1,11 +1,9 @@
 //! The methods of [`Cluster`] that start durable entities and their projections.
 
 use greenroom::Failure;
-use greenroom_protocols::durable::{
-    DurableConfig, DurableEntities, DurableEntity, Projection, ProjectionRef,
-};
+use greenroom_durable::{DurableConfig, DurableEntities, DurableEntity, Projection, ProjectionRef};
 #[cfg(any(feature = "postgres", feature = "testkit"))]
-use greenroom_protocols::durable::{Inbox, InboxStatistics};
+use greenroom_durable::{Inbox, InboxStatistics};
 
 use crate::cluster::Cluster;
 use crate::components::ClusterExt;

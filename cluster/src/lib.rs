@@ -41,6 +41,6 @@ pub use components::ClusterExt;
 pub use election::Election;
 pub use error::ClusterError;
 #[doc(inline)]
-pub use greenroom_protocols::release::Retired;
+pub use greenroom_durable::release::Retired;
 pub use lock::Lock;
 pub use observe::NotReady;

@@ -12,10 +12,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crc32c::{crc32c, crc32c_append};
-use greenroom_protocols::durable::store::{
+use greenroom_durable::store::{
     EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture,
 };
-use greenroom_protocols::durable::{EntityRuntime, InterceptedAttempt};
+use greenroom_durable::{EntityRuntime, InterceptedAttempt};
 use greenroom_protocols::journal::StorageError;
 use greenroom_protocols::replicated_log::Leadership;
 use greenroom_protocols::sharding::ShardLease;

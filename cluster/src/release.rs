@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use futures::future::BoxFuture;
 use greenroom::Failure;
-use greenroom_protocols::release::{CheckedNode, Retired};
+use greenroom_durable::release::{CheckedNode, Retired};
 
 use crate::cluster::Cluster;
 use crate::components::ClusterExt;

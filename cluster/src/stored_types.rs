@@ -8,12 +8,12 @@ use std::str::FromStr;
 
 use greenroom::codec::reflection::StoredType;
 use greenroom::codec::{self, CodecError, Stored};
-use greenroom_protocols::durable::{
+use greenroom_durable::release::Retired;
+use greenroom_durable::saga::reflection::StoredDefinition;
+use greenroom_durable::{
     DurableConfig, DurableConfigExt, DurableEntity, NoEvents, ReplyTypes, TaskKind,
 };
-use greenroom_protocols::release::Retired;
 use greenroom_protocols::replicated_log::StateMachine;
-use greenroom_protocols::saga::reflection::StoredDefinition;
 
 /// Applies the records of events to the default state, and returns its canonical encoding.
 pub(crate) type Replay = fn(&[&[u8]]) -> Result<Vec<u8>, CodecError>;

@@ -9,12 +9,14 @@ use serde::de::{DeserializeOwned, Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Decodes the value at the start of `bytes`, and ignores the rest.
-pub(crate) fn from_bytes<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, CodecError> {
+#[doc(hidden)]
+pub fn from_bytes<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, CodecError> {
     postcard::from_bytes(bytes).map_err(|error| describe(&error))
 }
 
 /// Decodes the value at the start of `bytes`, and returns it with the rest.
-pub(crate) fn take_from_bytes<'a, T: Deserialize<'a>>(
+#[doc(hidden)]
+pub fn take_from_bytes<'a, T: Deserialize<'a>>(
     bytes: &'a [u8],
 ) -> Result<(T, &'a [u8]), CodecError> {
     postcard::take_from_bytes(bytes).map_err(|error| describe(&error))

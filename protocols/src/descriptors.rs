@@ -20,13 +20,15 @@ const ATTEMPTS_PER_WARNING: u32 = 1_500;
 
 /// Spare file descriptors. The default has none.
 #[derive(Debug, Default)]
-pub(crate) struct Reserve {
+#[doc(hidden)]
+pub struct Reserve {
     capacity: usize,
     spares: Mutex<Vec<File>>,
 }
 
 impl Reserve {
-    pub(crate) fn new(capacity: usize) -> Self {
+    #[doc(hidden)]
+    pub fn new(capacity: usize) -> Self {
         let spares = Mutex::default();
         let reserve = Self { capacity, spares };
         reserve.refill();
@@ -42,7 +44,8 @@ impl Reserve {
 
     /// Runs `operation`, and repeats it for as long as it fails for lack of descriptors. That
     /// blocks the thread once the spare ones are used up.
-    pub(crate) fn run<T>(&self, mut operation: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    #[doc(hidden)]
+    pub fn run<T>(&self, mut operation: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         let mut waits = 0_u32;
         loop {
             let error = match operation() {
@@ -75,7 +78,8 @@ impl Reserve {
 }
 
 /// Like [`Reserve::run`], for work in the background that can wait.
-pub(crate) fn with_descriptor<T>(operation: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+#[doc(hidden)]
+pub fn with_descriptor<T>(operation: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     Reserve::default().run(operation)
 }
 

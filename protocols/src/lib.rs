@@ -7,13 +7,9 @@
 //! - [`replicated_log`]: linearizable state machine replication and leader election by Raft, with
 //!   cluster singletons and a [key-value store](replicated_log::KvActor) for clients on any node.
 //! - [`sharding`]: virtual actors that are addressed by key, each active on one node at a time.
-//! - [`durable`]: entities whose state, messages and timers change in one commit per command.
-//! - [`saga`]: multi-step operations that either complete or are compensated, despite crashes.
 //! - [`two_phase`]: atomic transactions across several participants by two-phase commit (2PC).
 //! - [`lock`]: distributed locks with leases and fencing tokens.
 //! - [`journal`]: durable record storage with group commit and checksums.
-//! - [`backup`]: online backups, and disaster recovery from a backup or from one surviving node.
-//! - [`inspect`]: a node's view of its protocols, for operators and dashboards.
 //!
 //! These modules each need the feature of the same name:
 //!
@@ -27,8 +23,8 @@
 //!
 //! The algorithms, such as gossip, Raft and two-phase commit, are sans-I/O state machines in
 //! `greenroom-protocols-core`, with no access to the clock or the network. A [`Driver`] runs a
-//! [`Machine`](greenroom_machine::Machine) as an actor. The code around them, such as lock clients,
-//! saga choreography and the bootstrap of a log, is ordinary async code.
+//! [`Machine`](greenroom_machine::Machine) as an actor. The code around them, such as lock clients
+//! and the bootstrap of a log, is ordinary async code.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
@@ -37,7 +33,6 @@
 extern crate greenroom_actor as greenroom;
 
 mod actor_factory;
-pub mod backup;
 #[cfg(feature = "cache")]
 pub mod cache;
 mod compact_encoding;
@@ -46,14 +41,12 @@ pub mod consistency;
 #[cfg(feature = "crdt")]
 pub mod crdt;
 mod descriptors;
-pub mod durable;
 mod error_chain;
 mod event_publisher;
 #[doc(hidden)]
 pub mod host;
-#[cfg(feature = "axum")]
-mod http_status;
-pub mod inspect;
+#[doc(hidden)]
+pub mod internal;
 pub mod journal;
 pub mod lock;
 pub mod membership;
@@ -67,10 +60,7 @@ pub mod postgres;
 mod postgres_client;
 #[cfg(feature = "rate-limit")]
 pub mod rate_limit;
-#[doc(hidden)]
-pub mod release;
 pub mod replicated_log;
-pub mod saga;
 pub mod sharding;
 mod statistics;
 pub mod two_phase;

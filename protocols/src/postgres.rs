@@ -3,8 +3,6 @@
 //! `greenroom::postgres` re-exports the stable items, and has an overview and an example. The guide
 //! is `docs/protocols/postgres.md` in the repository.
 
-pub use crate::durable::store::databases::{Database, Databases};
-pub use crate::durable::store::shard_move::{MoveStep, move_shards};
 pub use crate::postgres_client::{
     Postgres, PostgresError, PostgresPool, PostgresTransaction, ShardRange,
 };

@@ -6,7 +6,7 @@ use std::future::Future;
 use serde::{Deserialize, Serialize};
 
 /// A component whose state is described by counters and gauges. Register it with
-/// [`Inspector::statistics`](crate::inspect::Inspector::statistics).
+/// `Inspector::statistics`.
 pub trait Statistics: Clone + Send + Sync + 'static {
     /// The kind of component, in the plural, such as `caches`.
     const KIND: &'static str;
@@ -47,17 +47,20 @@ impl Sample {
 
 /// Builds a `Vec` of [`Sample`]s from `"name" => value` pairs, whose doc comments are their
 /// descriptions. A value is an unsigned integer or a `bool`.
-macro_rules! samples {
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __samples {
     ($($(#[doc = $help:literal])+ $name:literal => $value:expr,)+) => {
-        vec![$($crate::statistics::Sample::new(
+        vec![$($crate::internal::Sample::new(
             $name,
             concat!($($help),+).trim_ascii_start(),
-            $crate::statistics::sample_value($value),
+            $crate::internal::sample_value($value),
         )),+]
     };
 }
-pub(crate) use samples;
+pub use __samples as samples;
 
-pub(crate) fn sample_value(value: impl TryInto<u64>) -> u64 {
+#[doc(hidden)]
+pub fn sample_value(value: impl TryInto<u64>) -> u64 {
     value.try_into().unwrap_or(u64::MAX)
 }

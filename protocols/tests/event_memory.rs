@@ -17,7 +17,7 @@ use futures::future::join_all;
 use greenroom::System;
 use greenroom::remote::Node;
 use greenroom::testkit::MemoryNetwork;
-use greenroom_protocols::durable::store::{
+use greenroom_durable::store::{
     EntityStore, EntityStoreState, Owner, ReplicatedEntityStore, Scan, ShardWrite,
 };
 use greenroom_protocols::journal::{FileStorage, JournalStore};

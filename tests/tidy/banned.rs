@@ -84,6 +84,7 @@ fn is_published(source: &Source) -> bool {
     [
         "actor/",
         "cluster/",
+        "durable/",
         "machine/",
         "protocols/",
         "resilience/",

@@ -34,10 +34,25 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "greenroom-durable",
+        &[
+            "greenroom",
+            "greenroom-actor",
+            "greenroom-machine",
+            "greenroom-macros",
+            "greenroom-protocols",
+            "greenroom-protocols-core",
+            "greenroom-resilience",
+            "greenroom-sim",
+            "greenroom-support",
+        ],
+    ),
+    (
         "greenroom-cluster",
         // The last three are used only by tests.
         &[
             "greenroom-actor",
+            "greenroom-durable",
             "greenroom-protocols",
             "greenroom-resilience",
             "greenroom-sim",
@@ -57,6 +72,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         &[
             "greenroom-actor",
             "greenroom-cluster",
+            "greenroom-durable",
             "greenroom-machine",
             "greenroom-protocols",
             "greenroom-protocols-core",
@@ -102,6 +118,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "greenroom-protocols-tests",
         &[
             "greenroom",
+            "greenroom-durable",
             "greenroom-machine",
             "greenroom-protocols",
             "greenroom-protocols-core",

@@ -11,12 +11,13 @@ use super::source::{Source, workspace_root};
 
 const FILE: &str = "tests/tidy/formats.txt";
 
-const INCLUDED: [&str; 8] = [
+const INCLUDED: [&str; 9] = [
     "actor/src/codec/",
     "actor/src/inspect/",
     "actor/src/remote/",
     "actor/src/trace/",
     "cluster/src/",
+    "durable/src/",
     "protocols/core/src/",
     "machine/src/",
     "protocols/src/",

@@ -1,4 +1,4 @@
-//! Layering rules: a module of `actor`, `protocols` or `cluster` may import only from lower layers.
+//! Layering rules: a module of the large crates may import only from lower layers.
 
 use std::collections::BTreeSet;
 
@@ -77,22 +77,17 @@ const PROTOCOLS_LAYERS: &[&str] = &[
     "lock",
     "sharding",
     "two_phase",
-    "durable",
-    "saga",
-    "release",
     "cache",
     "consistency",
     "crdt",
     "paxos",
     "pbft",
     "rate_limit",
-    "http_status",
     "postgres",
-    "inspect",
-    "backup",
+    "internal",
 ];
 
-/// The layers of `protocols/src/durable`, lowest first. `durable/mod.rs` is above all of them.
+/// The layers of `durable/src`, lowest first.
 const DURABLE_LAYERS: &[&str] = &[
     "invariant",
     "config",
@@ -121,6 +116,12 @@ const DURABLE_LAYERS: &[&str] = &[
     "client",
     "projection",
     "relay",
+    "saga",
+    "release",
+    "http_status",
+    "postgres",
+    "inspect",
+    "backup",
 ];
 
 /// The layers of `cluster/src`, lowest first.
@@ -149,9 +150,10 @@ const CLUSTER_LAYERS: &[&str] = &[
 ];
 
 /// The source directory and the layers of each crate that is checked.
-const CRATES: [(&str, &[&str]); 3] = [
+const CRATES: [(&str, &[&str]); 4] = [
     (SRC_DIR, LAYERS),
     (PROTOCOLS_DIR, PROTOCOLS_LAYERS),
+    (DURABLE_DIR, DURABLE_LAYERS),
     (CLUSTER_DIR, CLUSTER_LAYERS),
 ];
 
@@ -159,7 +161,7 @@ const SRC_DIR: &str = "actor/src/";
 const PROTOCOLS_DIR: &str = "protocols/src/";
 const CLUSTER_DIR: &str = "cluster/src/";
 const REMOTE_DIR: &str = "actor/src/remote/";
-const DURABLE_DIR: &str = "protocols/src/durable/";
+const DURABLE_DIR: &str = "durable/src/";
 
 /// Reports the paths in a file that lead to a higher layer.
 pub(crate) fn check_imports(source: &Source) -> Vec<String> {
@@ -189,17 +191,6 @@ pub(crate) fn check_remote_imports(source: &Source) -> Vec<String> {
         from,
         inner_imports(source, file, "remote"),
     )
-}
-
-/// Reports the paths in a module of `durable` that lead to a higher module of `durable`.
-pub(crate) fn check_durable_imports(source: &Source) -> Vec<String> {
-    let (Some((file, _)), Some(from)) = (checked_path(source), inner_module(source, DURABLE_DIR))
-    else {
-        return Vec::new();
-    };
-
-    let targets = inner_imports(source, file, "durable");
-    check_order(source, DURABLE_LAYERS, from, targets)
 }
 
 /// Returns the modules of the top-level module `parent` that a file imports, with their lines.
@@ -272,6 +263,7 @@ pub(crate) fn check_layer_list(sources: &[Source]) -> Vec<String> {
     let check = |(dir, layers): (&str, &[&str])| {
         let modules = sources
             .iter()
+            .filter(|source| !source.is_test())
             .filter_map(|source| source.path.strip_prefix(dir))
             .map(top_level_module)
             .filter(|module| *module != "lib");
@@ -282,19 +274,10 @@ pub(crate) fn check_layer_list(sources: &[Source]) -> Vec<String> {
 
 /// Reports the modules of `remote` that have no layer, and the layers that have no module.
 pub(crate) fn check_remote_layer_list(sources: &[Source]) -> Vec<String> {
-    check_inner_layer_list(sources, REMOTE_DIR, REMOTE_LAYERS)
-}
-
-/// Reports the modules of `durable` that have no layer, and the layers that have no module.
-pub(crate) fn check_durable_layer_list(sources: &[Source]) -> Vec<String> {
-    check_inner_layer_list(sources, DURABLE_DIR, DURABLE_LAYERS)
-}
-
-fn check_inner_layer_list(sources: &[Source], dir: &str, layers: &[&str]) -> Vec<String> {
     let modules = sources
         .iter()
-        .filter_map(|source| inner_module(source, dir));
-    compare_with_layers(dir, &modules.collect(), layers)
+        .filter_map(|source| inner_module(source, REMOTE_DIR));
+    compare_with_layers(REMOTE_DIR, &modules.collect(), REMOTE_LAYERS)
 }
 
 fn compare_with_layers(dir: &str, modules: &BTreeSet<&str>, layers: &[&str]) -> Vec<String> {
@@ -575,9 +558,9 @@ mod tests {
             ("workers/sender.rs", "engine", 0),
             ("entity/actor.rs", "runtime", 0),
         ] {
-            let import = format!("use crate::durable::{folder}::Item;");
+            let import = format!("use crate::{folder}::Item;");
             let source = Source::new(&format!("{DURABLE_DIR}{file}"), &import);
-            let violations = check_durable_imports(&source);
+            let violations = check_imports(&source);
             assert_eq!(violations.len(), count, "{file}: {import}");
         }
     }

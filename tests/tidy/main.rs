@@ -80,16 +80,6 @@ fn layer_list_matches_the_remote_modules() {
 }
 
 #[test]
-fn durable_modules_import_only_lower_layers() {
-    check(layers::check_durable_imports);
-}
-
-#[test]
-fn layer_list_matches_the_durable_modules() {
-    assert_no_violations(&layers::check_durable_layer_list(&workspace_sources()));
-}
-
-#[test]
 fn crates_use_only_allowed_dependencies() {
     assert_no_violations(&crates::check_dependencies(&crates::manifests()));
 }

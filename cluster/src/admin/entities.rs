@@ -3,7 +3,7 @@
 
 use axum::Json;
 use axum::extract::{Query, State};
-use greenroom_protocols::durable::{CommandError, EntityInfo};
+use greenroom_durable::{CommandError, EntityInfo};
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -1,7 +1,7 @@
 //! The released wire format of the admin API.
 
 use bytes::Bytes;
-use greenroom_protocols::durable::{EntityInfo, ParkedMessage, ProjectionStatus, TaskInfo};
+use greenroom_durable::{EntityInfo, ParkedMessage, ProjectionStatus, TaskInfo};
 use greenroom_support::golden::{cbor, check, json};
 use serde_json::Value;
 

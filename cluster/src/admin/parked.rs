@@ -3,7 +3,7 @@
 
 use axum::Json;
 use axum::extract::{Query, State};
-use greenroom_protocols::durable::{CommandError, EntityRuntime, ParkedMessage};
+use greenroom_durable::{CommandError, EntityRuntime, ParkedMessage};
 use serde::Deserialize;
 
 use super::error::{ApiError, ApiResult};

@@ -3,7 +3,7 @@
 
 use axum::Json;
 use axum::extract::{Query, State};
-use greenroom_protocols::durable::{CommandError, ProjectionAction, ProjectionStatus};
+use greenroom_durable::{CommandError, ProjectionAction, ProjectionStatus};
 use serde::Deserialize;
 
 use super::error::{ApiError, ApiResult};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::SystemTime;
 
-use greenroom_protocols::durable::TaskInfo;
-use greenroom_protocols::saga::{FailedStep, WaitingStep};
+use greenroom_durable::TaskInfo;
+use greenroom_durable::saga::{FailedStep, WaitingStep};
 use greenroom_protocols::two_phase::Decision;
 use serde::{Deserialize, Serialize};
 

@@ -8,7 +8,7 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::Method;
 use futures::future::join_all;
-use greenroom_protocols::saga::{
+use greenroom_durable::saga::{
     ActiveSaga, AnySagas, HistoryEvent, HistoryEventKind, SagaError, SagaOutcome, SagaState,
     WaitingStep,
 };

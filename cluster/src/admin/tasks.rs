@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::extract::{Query, State};
-use greenroom_protocols::durable::TaskInfo;
+use greenroom_durable::TaskInfo;
 use serde::Deserialize;
 
 use super::error::{ApiError, ApiResult};

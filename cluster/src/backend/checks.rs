@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
-use greenroom_protocols::durable::store::{
+use greenroom_durable::store::{
     EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture,
 };
 use greenroom_protocols::host::are_descriptors_exhausted;

@@ -16,11 +16,9 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, Either, select};
 use greenroom::Failure;
-use greenroom_protocols::durable::store::{
-    EntityStore, Owner, ReplicatedEntityStore, Scan, ShardWrite,
-};
+use greenroom_durable::inspect::JournalInfo;
+use greenroom_durable::store::{EntityStore, Owner, ReplicatedEntityStore, Scan, ShardWrite};
 use greenroom_protocols::host::{Retry, WarningLimiter};
-use greenroom_protocols::inspect::JournalInfo;
 use greenroom_protocols::journal::JournalStore;
 
 use super::handle::Backend;

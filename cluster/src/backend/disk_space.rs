@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytesize::{ByteSize, GIB};
+use greenroom_durable::inspect::{Sample, Statistics};
 use greenroom_protocols::host::WarningLimiter;
-use greenroom_protocols::inspect::{Sample, Statistics};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 

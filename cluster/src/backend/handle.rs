@@ -6,10 +6,10 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom::Failure;
-use greenroom_protocols::Membership;
 #[cfg(feature = "postgres")]
-use greenroom_protocols::durable::store::PostgresEntityStore;
-use greenroom_protocols::durable::store::{EntityStore, ReplicatedEntityStore};
+use greenroom_durable::store::PostgresEntityStore;
+use greenroom_durable::store::{EntityStore, ReplicatedEntityStore};
+use greenroom_protocols::Membership;
 use greenroom_protocols::journal::Journal;
 use greenroom_protocols::replicated_log::{
     LeaderElection, LogElectionExt, ReplicatedLog, ReplicatedLogExt, StateMachine,

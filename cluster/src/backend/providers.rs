@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use greenroom::Failure;
 use greenroom::remote::NodeBuilder;
+use greenroom_durable::store::ReplicatedEntityStore;
 use greenroom_protocols::Membership;
-use greenroom_protocols::durable::store::ReplicatedEntityStore;
 #[cfg(all(feature = "etcd", feature = "postgres"))]
 use greenroom_protocols::replicated_log::external::PostgresLogStore;
 use greenroom_protocols::replicated_log::{ReplicatedLog, StateMachine};

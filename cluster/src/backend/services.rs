@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures::future::try_join4;
 use futures::{FutureExt, TryFutureExt};
 use greenroom::Failure;
-use greenroom_protocols::durable::store::ReplicatedEntityStore;
+use greenroom_durable::store::ReplicatedEntityStore;
 use greenroom_protocols::host::Retry;
 use greenroom_protocols::lock::{Locks, release_at_shutdown};
 use greenroom_protocols::replicated_log::{

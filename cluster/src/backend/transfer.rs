@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf, absolute};
 use std::time::Duration;
 
 use greenroom::Failure;
-use greenroom_protocols::ConfigExt;
-use greenroom_protocols::backup::transfer::{
+use greenroom_durable::backup::transfer::{
     Export, Import, Transfer, TransferProgress, is_unfinished, verify,
 };
-use greenroom_protocols::inspect::list_journals;
+use greenroom_durable::inspect::list_journals;
+use greenroom_protocols::ConfigExt;
 use greenroom_protocols::journal::{
     FileStorage, MemoryDisk, MemoryStorage, RecordKey, Storage, StorageError,
 };

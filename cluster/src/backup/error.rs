@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use greenroom::Failure;
-use greenroom_protocols::backup::BackupError;
+use greenroom_durable::backup::BackupError;
 
 /// An error from a backup, a restore, an export or an import, or from forcing a new cluster.
 #[derive(Debug, thiserror::Error)]

@@ -9,9 +9,9 @@ mod online;
 
 pub use error::ClusterBackupError;
 #[doc(inline)]
-pub use greenroom_protocols::backup::transfer::{Transfer, TransferProgress, TransferredType};
+pub use greenroom_durable::backup::transfer::{Transfer, TransferProgress, TransferredType};
 #[doc(no_inline)]
-pub use greenroom_protocols::backup::{BackupInfo, RecoveredLog, verify};
+pub use greenroom_durable::backup::{BackupInfo, RecoveredLog, verify};
 pub use offline::{Recovery, force_new_cluster, restore};
 
 pub use crate::backend::storage::Store;

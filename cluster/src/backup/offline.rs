@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use futures::future::BoxFuture;
 use greenroom::{Failure, System};
-use greenroom_protocols::backup::{self, BackupError, RecoveredLog, Restore};
-use greenroom_protocols::inspect::list_journals;
+use greenroom_durable::backup::{self, BackupError, RecoveredLog, Restore};
+use greenroom_durable::inspect::list_journals;
 use greenroom_protocols::journal::{FileStorage, JournalStore};
 use greenroom_protocols::replicated_log::{NodeName, has_stored_replica};
 use serde::Serialize;

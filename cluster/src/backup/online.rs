@@ -1,6 +1,6 @@
 //! [`Cluster::backup`]: backs up a running node.
 
-use greenroom_protocols::backup::{self, BackupInfo};
+use greenroom_durable::backup::{self, BackupInfo};
 use greenroom_protocols::journal::JournalStore;
 use tokio::io::AsyncWrite;
 

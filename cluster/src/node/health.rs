@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use greenroom_durable::EntityRuntime;
 use greenroom_protocols::Health;
-use greenroom_protocols::durable::EntityRuntime;
 use greenroom_protocols::replicated_log::{ReplicatedLog, StateMachine};
 use parking_lot::Mutex;
 use tokio::sync::Notify;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, Either, select};
 use greenroom::{Failure, System};
+use greenroom_durable::inspect::Inspector;
 #[cfg(feature = "consistency")]
 use greenroom_protocols::consistency::LogSet;
-use greenroom_protocols::inspect::Inspector;
 use greenroom_resilience::{Pipeline, deadline};
 use parking_lot::Mutex;
 #[cfg(feature = "consistency")]

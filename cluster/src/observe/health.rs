@@ -3,9 +3,9 @@
 use std::sync::{Arc, Weak};
 
 use futures::future::join_all;
+use greenroom_durable::inspect::{Sample, Statistics};
 use greenroom_protocols::Health;
 use greenroom_protocols::host::HealthTracker;
-use greenroom_protocols::inspect::{Sample, Statistics};
 use greenroom_protocols::sharding::Sharding;
 use tokio::time::{Instant, sleep_until};
 

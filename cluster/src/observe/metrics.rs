@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join3};
-use greenroom_protocols::inspect::Inspector;
+use greenroom_durable::inspect::Inspector;
 use greenroom_resilience::Pipeline;
 use tokio::time::sleep;
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{join_all, try_join_all};
-use greenroom_protocols::durable::{CommandError, EntityRuntime};
+use greenroom_durable::{CommandError, EntityRuntime};
 use tokio::time::sleep;
 
 use super::fault::ClusterFault;

@@ -7,7 +7,7 @@ use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
 
-/// The target of the events, which `greenroom_protocols::durable` emits.
+/// The target of the events, which `greenroom_durable` emits.
 pub(super) const TARGET: &str = "greenroom::handlers";
 
 /// A layer that calls its function with a line for each event.

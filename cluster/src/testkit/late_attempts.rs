@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
-use greenroom_protocols::durable::{EntityRuntime, InterceptedAttempt};
+use greenroom_durable::{EntityRuntime, InterceptedAttempt};
 
 use super::fault::ClusterFault;
 use super::late::Held;

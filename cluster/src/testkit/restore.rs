@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use greenroom::{Failure, System};
-use greenroom_protocols::backup::Restore;
+use greenroom_durable::backup::Restore;
 use greenroom_protocols::journal::{JournalStore, MemoryStorage};
 use tokio::time::sleep;
 

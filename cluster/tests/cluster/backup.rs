@@ -9,10 +9,10 @@ use std::time::Duration;
 use futures::future::{join_all, ready};
 use greenroom_cluster::Cluster;
 use greenroom_cluster::backup::{self, Recovery, Store};
-use greenroom_protocols::journal::{JournalExt, WriteBatch};
-use greenroom_protocols::saga::{
+use greenroom_durable::saga::{
     IdempotencyKey, IdempotencyTable, ReceiverError, SagaDefinition, SagaOutcome, StepError,
 };
+use greenroom_protocols::journal::{JournalExt, WriteBatch};
 use tempfile::TempDir;
 use tokio::sync::Notify;
 use tokio::time::sleep;

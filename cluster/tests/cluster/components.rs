@@ -7,10 +7,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use greenroom::prelude::*;
 use greenroom_cluster::{Cluster, ClusterError, ClusterExt};
+use greenroom_durable::saga::{SagaDefinition, SagaOutcome, StepError};
 use greenroom_protocols::replicated_log::{
     KeyValue, KvCommand, MemberKind, ReplicatedLog, ReplicatedLogExt,
 };
-use greenroom_protocols::saga::{SagaDefinition, SagaOutcome, StepError};
 use greenroom_protocols::two_phase::{
     ParticipantKey, TableOperation, TableTransaction, TransactionalTable,
 };

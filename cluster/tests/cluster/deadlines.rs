@@ -5,10 +5,10 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use greenroom::testkit::ClusterFault::SlowDisk;
 use greenroom_cluster::Cluster;
+use greenroom_durable::saga::{SagaDefinition, SagaError, StepError};
 use greenroom_protocols::journal::{JournalExt, JournalStore, MemoryStorage, WriteBatch};
 use greenroom_protocols::lock::LockError;
 use greenroom_protocols::replicated_log::{KeyValue, ProposeError};
-use greenroom_protocols::saga::{SagaDefinition, SagaError, StepError};
 use greenroom_resilience::Deadline;
 use tokio::time::{Instant, sleep, timeout};
 

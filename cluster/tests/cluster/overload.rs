@@ -11,7 +11,7 @@ use greenroom::durable::CommandError;
 use greenroom::prelude::*;
 use greenroom::testkit::ClusterFault::Partition;
 use greenroom_cluster::{Cluster, ClusterExt};
-use greenroom_protocols::saga::{
+use greenroom_durable::saga::{
     AdmissionConfig, SagaDefinition, SagaError, Sagas, StepContext, StepError,
 };
 use greenroom_resilience::Deadline;

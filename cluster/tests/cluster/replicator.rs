@@ -16,12 +16,12 @@ use greenroom::testkit::ClusterFault::{Crash, Partition};
 use greenroom::testkit::{SimulatedCluster, TestCluster, run_cluster};
 use greenroom::unstable::codec;
 use greenroom_cluster::{Cluster, ClusterBuilderExt, ClusterExt};
+use greenroom_durable::inspect::Statistics;
 use greenroom_protocols::crdt::CrdtConsistency::{All, Local, Majority};
 use greenroom_protocols::crdt::{
     Crdt, GCounter, GSet, LwwRegister, MapOp, MvRegister, OrMap, OrSet, PnCounter, Replicator,
     ReplicatorConfig, ReplicatorError, ReplicatorExt, SetOp, Writer,
 };
-use greenroom_protocols::inspect::Statistics;
 use greenroom_protocols::journal::{MemoryDisk, MemoryStorage};
 use greenroom_support::wait::eventually;
 use serde::{Deserialize, Serialize, Serializer};

@@ -10,12 +10,12 @@ use futures::future::{join, join_all, join3};
 use greenroom::testkit::ClusterFault::{Crash, Pause, Stop};
 use greenroom::testkit::{SimulatedCluster, Simulation};
 use greenroom_cluster::{Cluster, ClusterExt};
-use greenroom_protocols::backup::force_new_cluster;
-use greenroom_protocols::journal::{MemoryDisk, MemoryStorage, RecordKey};
-use greenroom_protocols::saga::{
+use greenroom_durable::backup::force_new_cluster;
+use greenroom_durable::saga::{
     Aborted, HistoryEventKind, SagaDefinition, SagaError, SagaOutcome, SagaState, Sagas,
     StepContext, StepError,
 };
+use greenroom_protocols::journal::{MemoryDisk, MemoryStorage, RecordKey};
 use greenroom_support::wait::eventually;
 use parking_lot::Mutex;
 use tokio::time::{Instant, advance, sleep, timeout};

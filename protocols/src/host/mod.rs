@@ -4,12 +4,11 @@
 //! The module is public for `greenroom-cluster` only.
 
 mod driver;
-mod retry;
+pub(crate) mod retry;
 
 pub use driver::{Driver, DriverMsg, Host, QueryFn};
 pub use greenroom::remote::WarningLimiter;
 pub use greenroom_protocols_core::HealthTracker;
 pub use retry::Retry;
-pub(crate) use retry::retry_delay;
 
 pub use crate::descriptors::are_descriptors_exhausted;

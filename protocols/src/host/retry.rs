@@ -168,7 +168,8 @@ impl Retry {
 ///
 /// It is at least `retry_after`, which the receiver has asked for, up to a year. That is extended
 /// by up to half, because a short backoff would hardly spread the retries after it.
-pub(crate) fn retry_delay(
+#[doc(hidden)]
+pub fn retry_delay(
     backoff: &Backoff,
     failures: u32,
     retry_after: Duration,

@@ -14,7 +14,8 @@ use super::store::{JournalError, OWNER_KEYSPACE, READ_PAGE_BYTES, REPLICA_INDEX,
 
 /// The key of a record that exists only during a restore. It is the lowest key, so it is the record
 /// that is read when a storage is opened.
-pub(crate) const RESTORE_MARKER: RecordKey = *RecordKey::ALL.start();
+#[doc(hidden)]
+pub const RESTORE_MARKER: RecordKey = *RecordKey::ALL.start();
 
 type Records = Vec<(RecordKey, Vec<u8>)>;
 
@@ -55,7 +56,9 @@ impl<S: Storage> DynStorage for S {
 }
 
 /// A storage that no [`JournalStore`](super::JournalStore) has open.
-pub(crate) struct OfflineStore<'a> {
+#[doc(hidden)]
+#[expect(missing_debug_implementations, reason = "no user sees this type")]
+pub struct OfflineStore<'a> {
     storage: &'a mut dyn DynStorage,
     directory: Option<Arc<StateDirectory>>,
     /// The changes that the next [`commit`](Self::commit) writes.
@@ -64,12 +67,14 @@ pub(crate) struct OfflineStore<'a> {
 }
 
 /// A journal that an [`OfflineStore`] contains.
-pub(crate) struct StoredJournal {
-    pub(crate) id: u64,
+#[doc(hidden)]
+#[expect(missing_debug_implementations, reason = "no user sees this type")]
+pub struct StoredJournal {
+    pub id: u64,
     /// The journal's name and its owner's, if it was ever claimed.
-    pub(crate) claim: Option<(String, String)>,
+    pub claim: Option<(String, String)>,
     /// Whether the replica of a log has claimed it.
-    pub(crate) is_replica: bool,
+    pub is_replica: bool,
 }
 
 const fn keyspace_range(journal: u64, keyspace: u8) -> RangeInclusive<RecordKey> {
@@ -87,7 +92,8 @@ const fn keyspace_range(journal: u64, keyspace: u8) -> RangeInclusive<RecordKey>
 
 impl<'a> OfflineStore<'a> {
     /// Opens `storage`. Fails if it holds an unfinished restore.
-    pub(crate) fn open(storage: &'a mut impl Storage) -> Result<Self, JournalError> {
+    #[doc(hidden)]
+    pub fn open(storage: &'a mut impl Storage) -> Result<Self, JournalError> {
         let first = storage.read(RecordKey::ALL, 0)?;
         check_restore_finished(&first)?;
 
@@ -115,10 +121,8 @@ impl<'a> OfflineStore<'a> {
     }
 
     /// Returns the journal that follows the one with ID `after`. No journal has ID 0.
-    pub(crate) fn next_journal(
-        &mut self,
-        after: u64,
-    ) -> Result<Option<StoredJournal>, JournalError> {
+    #[doc(hidden)]
+    pub fn next_journal(&mut self, after: u64) -> Result<Option<StoredJournal>, JournalError> {
         let from = keyspace_range(after, u8::MAX).end().next();
         let Some(key) = self.first_key(from)? else {
             return Ok(None);
@@ -164,7 +168,8 @@ impl<'a> OfflineStore<'a> {
     }
 
     /// Calls `visit` with each record of the journal with ID `journal`, until it fails.
-    pub(crate) fn try_for_each(
+    #[doc(hidden)]
+    pub fn try_for_each(
         &mut self,
         journal: u64,
         mut visit: impl FnMut(RecordKey, Vec<u8>) -> Result<(), Failure>,
@@ -182,7 +187,8 @@ impl<'a> OfflineStore<'a> {
     }
 
     /// Reads all records in `keyspace` of the journal `name`.
-    pub(crate) fn read_all(
+    #[doc(hidden)]
+    pub fn read_all(
         &mut self,
         name: &str,
         keyspace: u8,
@@ -200,7 +206,8 @@ impl<'a> OfflineStore<'a> {
     }
 
     /// Stages `op`, whose record has no trailer yet.
-    pub(crate) fn stage(&mut self, op: WriteOp) {
+    #[doc(hidden)]
+    pub fn stage(&mut self, op: WriteOp) {
         self.push(match op {
             WriteOp::Put(key, record) => WriteOp::Put(key, append_trailer(key, record)),
             delete @ WriteOp::DeleteRange(_) => delete,
@@ -208,14 +215,16 @@ impl<'a> OfflineStore<'a> {
     }
 
     /// Stages `batch` for the journal with ID `journal`.
-    pub(crate) fn stage_batch(&mut self, journal: u64, batch: WriteBatch) {
+    #[doc(hidden)]
+    pub fn stage_batch(&mut self, journal: u64, batch: WriteBatch) {
         for op in batch.into_ops(journal) {
             self.push(op);
         }
     }
 
     /// Stages the deletion of the journal with ID `journal`.
-    pub(crate) fn stage_deletion(&mut self, journal: u64) -> Result<(), JournalError> {
+    #[doc(hidden)]
+    pub fn stage_deletion(&mut self, journal: u64) -> Result<(), JournalError> {
         let mut next = Some(*keyspace_range(journal, 0).start());
         while let Some(key) = self.first_key(next)?.filter(|key| key.journal == journal) {
             let keys = keyspace_range(journal, key.keyspace);
@@ -227,17 +236,20 @@ impl<'a> OfflineStore<'a> {
     }
 
     /// Stages the record that keeps the storage from being opened during a restore.
-    pub(crate) fn stage_restore_marker(&mut self) {
+    #[doc(hidden)]
+    pub fn stage_restore_marker(&mut self) {
         self.stage(WriteOp::Put(RESTORE_MARKER, Vec::new()));
     }
 
     /// Stages the removal of the [`RESTORE_MARKER`], which completes a restore.
-    pub(crate) fn stage_restore_marker_removal(&mut self) {
+    #[doc(hidden)]
+    pub fn stage_restore_marker_removal(&mut self) {
         self.stage(WriteOp::DeleteRange(RESTORE_MARKER..=RESTORE_MARKER));
     }
 
     /// Commits the staged changes if they are large enough to be worth an fsync.
-    pub(crate) fn commit_if_large(&mut self) -> Result<(), JournalError> {
+    #[doc(hidden)]
+    pub fn commit_if_large(&mut self) -> Result<(), JournalError> {
         /// The same size as that of the largest group commit.
         const COMMIT_BYTES: usize = 8 << 20;
 
@@ -248,7 +260,8 @@ impl<'a> OfflineStore<'a> {
     }
 
     /// Writes the staged changes atomically.
-    pub(crate) fn commit(&mut self) -> Result<(), JournalError> {
+    #[doc(hidden)]
+    pub fn commit(&mut self) -> Result<(), JournalError> {
         self.staged_bytes = 0;
         if !self.staged.is_empty() {
             self.storage.write_ops(std::mem::take(&mut self.staged))?;

@@ -112,7 +112,8 @@ impl From<PostgresError> for StorageError {
 }
 
 impl PostgresStorage {
-    pub(crate) const SCHEMA_SQL: &str = SCHEMA_SQL;
+    #[doc(hidden)]
+    pub const SCHEMA_SQL: &str = SCHEMA_SQL;
 
     /// Connects, and creates the tables if they do not exist. Uses one connection.
     ///

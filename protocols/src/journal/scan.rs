@@ -18,14 +18,16 @@ use super::storage::{RecordKey, StorageError, WriteOp};
 
 /// The bytes that may be written between two pages. It bounds the memory of a scan whose reader is
 /// slow, and leaves room for 16 group commits of the maximum size.
-pub(crate) const MAX_SCAN_BACKLOG: usize = 128 << 20;
+#[doc(hidden)]
+pub const MAX_SCAN_BACKLOG: usize = 128 << 20;
 
 /// The minimum size of a page. Writes wait while a page is read, so it is small.
 const PAGE_BYTES: usize = 256 << 10;
 
 /// The position of a scan. The writer stops collecting changes for it once it is dropped.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Scan(Arc<Mutex<State>>);
+#[doc(hidden)]
+pub struct Scan(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -39,7 +41,8 @@ struct State {
 
 /// A part of a [`Scan`].
 #[derive(Debug)]
-pub(crate) enum Page {
+#[doc(hidden)]
+pub enum Page {
     /// Changes to apply in order. More pages follow.
     More(Vec<WriteOp>),
     /// The changes that complete the copy.

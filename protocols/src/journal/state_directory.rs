@@ -10,7 +10,8 @@ use crate::descriptors::with_descriptor;
 
 /// The [directory](super::Storage::directory) of a storage, with a subdirectory per journal.
 #[derive(Debug)]
-pub(crate) struct StateDirectory {
+#[doc(hidden)]
+pub struct StateDirectory {
     path: PathBuf,
     /// The paths below which nothing may be deleted, because a backup needs it.
     retained: Mutex<Vec<Weak<Path>>>,

@@ -134,7 +134,7 @@ pub trait Storage: Send + 'static {
     ) -> Result<Vec<(RecordKey, Vec<u8>)>, StorageError>;
 
     /// Returns the lowest cluster ID of all journals in the storage. Override it if the storage is
-    /// restored by other means than a [`Restore`](crate::backup::Restore), which records the ID in
+    /// restored by other means than a `Restore`, which records the ID in
     /// each journal. Default: 0.
     ///
     /// See `docs/protocols/backup.md#cluster-ids-and-fencing-tokens`.
@@ -180,6 +180,15 @@ impl StorageError {
             message: message.into(),
             source: None,
             is_data_loss: false,
+        }
+    }
+
+    /// Creates an error that [is a loss of data](Self::is_data_loss).
+    #[doc(hidden)]
+    pub fn data_loss(message: String) -> Self {
+        Self {
+            is_data_loss: true,
+            ..Self::new(message)
         }
     }
 

@@ -30,16 +30,20 @@ use crate::actor_factory::once;
 const STORAGE_TIMEOUT: Duration = Duration::from_secs(11 * 60);
 
 /// The reserved keyspace (namespace within a journal) that stores the journal's name and owner.
-pub(crate) const OWNER_KEYSPACE: u8 = u8::MAX;
+#[doc(hidden)]
+pub const OWNER_KEYSPACE: u8 = u8::MAX;
 
 /// The record in [`OWNER_KEYSPACE`] that holds the journal's name.
-pub(crate) const NAME_INDEX: u64 = 0;
+#[doc(hidden)]
+pub const NAME_INDEX: u64 = 0;
 
 /// The record in [`OWNER_KEYSPACE`] that holds the journal's owner.
-pub(crate) const OWNER_INDEX: u64 = 1;
+#[doc(hidden)]
+pub const OWNER_INDEX: u64 = 1;
 
 /// The record in [`OWNER_KEYSPACE`] that holds the cluster ID under which the journal was restored.
-pub(crate) const CLUSTER_ID_INDEX: u64 = 2;
+#[doc(hidden)]
+pub const CLUSTER_ID_INDEX: u64 = 2;
 
 /// The empty record in [`OWNER_KEYSPACE`] that marks the journal of a log's replica. Backups and
 /// dumps treat those differently from the journals of other components.
@@ -137,7 +141,7 @@ impl JournalStore {
     /// # Errors
     ///
     /// [`SpawnError`] if `name` is taken, or the storage is unreadable or holds an unfinished
-    /// [restore](crate::backup::Restore).
+    /// restore.
     ///
     /// # Cancel safety
     ///
@@ -224,16 +228,19 @@ impl JournalStore {
     }
 
     /// Returns the barriers that a backup must pass, with the names of their journals.
-    pub(crate) fn barriers(&self) -> BTreeMap<Arc<str>, Barrier> {
+    #[doc(hidden)]
+    pub fn barriers(&self) -> BTreeMap<Arc<str>, Barrier> {
         self.barriers.lock().clone()
     }
 
-    pub(crate) fn directory(&self) -> Option<&Arc<StateDirectory>> {
+    #[doc(hidden)]
+    pub fn directory(&self) -> Option<&Arc<StateDirectory>> {
         self.directory.as_ref()
     }
 
     /// Returns the next page of `scan`.
-    pub(crate) async fn scan(&self, scan: &Scan) -> Result<Page, JournalError> {
+    #[doc(hidden)]
+    pub async fn scan(&self, scan: &Scan) -> Result<Page, JournalError> {
         let scan = scan.clone();
         let page = ask(&self.writer, |reply| WriterMsg::Scan(scan, reply)).await?;
         Ok(page.verify()?)

@@ -23,7 +23,8 @@ const STANDBY_WAIT: &str = "SyncRepWaitForLSN";
 
 /// A connection, which is closed when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Connection {
+#[doc(hidden)]
+pub struct Connection {
     client: Client,
     has_skipped_standby: Arc<AtomicBool>,
     task: AbortHandle,

@@ -69,7 +69,8 @@ impl CurrentHost {
     }
 }
 
-pub(crate) struct Connector {
+#[doc(hidden)]
+pub struct Connector {
     pub(super) postgres: Postgres,
 }
 

@@ -3,8 +3,9 @@
 mod connection;
 mod connector;
 mod password;
-pub(crate) mod placement;
-mod pool;
+#[doc(hidden)]
+pub mod placement;
+pub(crate) mod pool;
 mod shard_range;
 mod tls;
 mod url;
@@ -32,7 +33,8 @@ pub use shard_range::ShardRange;
 
 /// The schema of the table that holds the fencing state of each journal and each two-phase commit
 /// participant, and the number of writes of each event or entity store.
-pub(crate) const OWNERS_SCHEMA_SQL: &str = "
+#[doc(hidden)]
+pub const OWNERS_SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_owners (
         name text PRIMARY KEY, epoch bigint NOT NULL, sequence bigint NOT NULL
     )";
@@ -55,14 +57,15 @@ pub struct Postgres {
     pub(crate) coordination: Coordination,
     /// Whether TLS is required, and checks the server's certificate.
     verifies_certificate: bool,
-    /// Set for one of [`Databases`](crate::postgres::Databases).
+    /// Set for one of `Databases`.
     pub(crate) placement: Option<Arc<Placement>>,
 }
 
 /// What keeps the members and elects the leaders of the cluster that uses a schema. The first start
 /// decides it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Coordination {
+#[doc(hidden)]
+pub enum Coordination {
     /// Raft or etcd.
     Elsewhere,
     /// The tables of the schema.
@@ -103,8 +106,8 @@ pub enum PostgresError {
          raise-cluster-id`"
     )]
     DataLost(String),
-    /// The database is not the one that a list of [`Databases`](crate::postgres::Databases) or a
-    /// [move](crate::postgres::move_shards) needs. The text says how to correct that.
+    /// The database is not the one that a list of `Databases` or a move of shards needs.
+    /// The text says how to correct that.
     #[error("{0}")]
     Mismatch(String),
     /// The shards of the database from this one on have [moved](crate::postgres::move_shards).
@@ -143,7 +146,8 @@ impl PostgresError {
         self.client_error()?.code()
     }
 
-    pub(crate) fn config(reason: impl Into<String>) -> Self {
+    #[doc(hidden)]
+    pub fn config(reason: impl Into<String>) -> Self {
         Self::Config {
             reason: reason.into(),
             source: None,
@@ -160,13 +164,15 @@ impl PostgresError {
         }
     }
 
-    pub(crate) fn in_database(self, name: String) -> Self {
+    #[doc(hidden)]
+    pub fn in_database(self, name: String) -> Self {
         let source = Box::new(self);
         Self::Database { name, source }
     }
 
     /// Returns whether the error is transient, so that a retry on a new connection may succeed.
-    pub(crate) fn is_transient(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_transient(&self) -> bool {
         // Connection failures, conflicts, a lack of space or connections, shutdowns, lock timeouts,
         // a primary that has become read-only, and an idle transaction that the server has ended.
         const TRANSIENT: [&str; 7] = ["08", "40", "53", "57", "55P03", "25006", "25P03"];
@@ -331,12 +337,46 @@ impl Postgres {
             || self.remote_servers().is_empty()
     }
 
-    pub(crate) fn application_name(&self) -> &str {
+    /// Lifts the [`reconnect_timeout`](Self::reconnect_timeout), which users cannot do.
+    #[doc(hidden)]
+    pub const fn reconnect_without_limit(&mut self) {
+        self.reconnect_timeout = Duration::MAX;
+    }
+
+    /// Returns the schema of the tables, as a quoted identifier.
+    #[doc(hidden)]
+    pub fn quoted_schema(&self) -> Option<&str> {
+        self.schema.as_deref()
+    }
+
+    #[doc(hidden)]
+    pub const fn expected_cluster_id(&self) -> u8 {
+        self.cluster_id
+    }
+
+    #[doc(hidden)]
+    pub const fn coordination(&self) -> Coordination {
+        self.coordination
+    }
+
+    #[doc(hidden)]
+    pub const fn placement(&self) -> Option<&Arc<Placement>> {
+        self.placement.as_ref()
+    }
+
+    #[doc(hidden)]
+    pub fn set_placement(&mut self, placement: Option<Arc<Placement>>) {
+        self.placement = placement;
+    }
+
+    #[doc(hidden)]
+    pub fn application_name(&self) -> &str {
         self.config.get_application_name().unwrap_or_default()
     }
 
     /// Returns these settings for connections that must not look like those of a node.
-    pub(crate) fn for_tool(&self) -> Self {
+    #[doc(hidden)]
+    pub fn for_tool(&self) -> Self {
         let mut postgres = self.clone();
         postgres
             .config

@@ -11,7 +11,7 @@ use super::shard_range::ShardRange;
 
 /// `greenroom_database` has one row, which is a [`Record`]. `greenroom_journal_shards` has the
 /// shard that each journal moves with.
-pub(crate) const SCHEMA_SQL: &str = "
+pub const SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_database (
         store_id text NOT NULL, shard_count bigint NOT NULL, first_shard bigint NOT NULL,
         end_shard bigint NOT NULL, unfenced_end bigint NOT NULL, state text NOT NULL,
@@ -27,33 +27,33 @@ const SELECT_RECORD: &str = "
         moving_to FROM greenroom_database";
 
 /// The state of a database whose first start is not complete.
-pub(crate) const CREATED: &str = "created";
+pub const CREATED: &str = "created";
 /// The state of the target of a move that is not complete.
-pub(crate) const RECEIVING: &str = "receiving";
+pub const RECEIVING: &str = "receiving";
 /// The state of the destination of an import that is not complete.
-pub(crate) const IMPORTING: &str = "importing";
+pub const IMPORTING: &str = "importing";
 
 /// The only state in which nodes use a database.
-pub(crate) const ACTIVE: &str = "active";
+pub const ACTIVE: &str = "active";
 
 #[derive(Debug, Clone)]
-pub(crate) struct Record {
+pub struct Record {
     /// The random ID that all databases of a cluster share.
-    pub(crate) store_id: String,
-    pub(crate) database_id: String,
-    pub(crate) shard_count: u32,
+    pub store_id: String,
+    pub database_id: String,
+    pub shard_count: u32,
     /// Empty once all have moved away.
-    pub(crate) shards: Range<u32>,
+    pub shards: Range<u32>,
     /// Those of `shards` that no move has fenced.
-    pub(crate) unfenced: Range<u32>,
-    pub(crate) state: String,
+    pub unfenced: Range<u32>,
+    pub state: String,
     /// The `database_id` of the target of an unfinished move.
-    pub(crate) moving_to: Option<String>,
+    pub moving_to: Option<String>,
 }
 
 impl Record {
     /// Returns the record, or `None` if the schema is empty or missing.
-    pub(crate) async fn find(client: &Client) -> Result<Option<Self>, PostgresError> {
+    pub async fn find(client: &Client) -> Result<Option<Self>, PostgresError> {
         let query = "SELECT to_regclass('greenroom_database') IS NOT NULL";
         let exists: bool = client.query_typed_one(query, &[]).await?.try_get(0)?;
         if !exists {
@@ -65,12 +65,12 @@ impl Record {
     }
 
     /// Reads the record in one statement.
-    pub(crate) async fn read(client: &Client) -> Result<Self, PostgresError> {
+    pub async fn read(client: &Client) -> Result<Self, PostgresError> {
         Self::select(client, SELECT_RECORD).await?.ok_or_else(empty)
     }
 
     /// Reads the record, and keeps it from changing until the transaction ends.
-    pub(crate) async fn lock(client: &Client) -> Result<Self, PostgresError> {
+    pub async fn lock(client: &Client) -> Result<Self, PostgresError> {
         let query = format!("{SELECT_RECORD} FOR SHARE");
         Self::select(client, &query).await?.ok_or_else(empty)
     }
@@ -92,7 +92,7 @@ impl Record {
         }))
     }
 
-    pub(crate) fn describe_shards(&self) -> String {
+    pub fn describe_shards(&self) -> String {
         if self.shards.is_empty() {
             "no shards, because they have moved".to_owned()
         } else {
@@ -120,7 +120,7 @@ pub(crate) async fn check_schema_privilege(client: &Client) -> Result<(), Postgr
     )))
 }
 
-pub(crate) fn empty() -> PostgresError {
+pub fn empty() -> PostgresError {
     PostgresError::Mismatch(
         "it is empty, but the cluster has already stored its shards in a database; correct the \
          URL or restore the database, and add a new one only with `greenroom shards move`"
@@ -130,7 +130,7 @@ pub(crate) fn empty() -> PostgresError {
 
 /// What a database must have before a node uses it.
 #[derive(Debug)]
-pub(crate) struct Placement {
+pub struct Placement {
     store_id: String,
     shards: ShardRange,
     shard_count: u32,
@@ -138,7 +138,7 @@ pub(crate) struct Placement {
 }
 
 impl Placement {
-    pub(crate) fn new(store_id: &str, shards: ShardRange, shard_count: u32) -> Self {
+    pub fn new(store_id: &str, shards: ShardRange, shard_count: u32) -> Self {
         Self {
             store_id: store_id.to_owned(),
             shards,
@@ -148,18 +148,18 @@ impl Placement {
     }
 
     /// Returns the placement of a database that this process has just activated.
-    pub(crate) fn verified(mut self) -> Self {
+    pub fn verified(mut self) -> Self {
         self.is_verified = AtomicBool::new(true);
         self
     }
 
-    pub(crate) fn is_verified(&self) -> bool {
+    pub fn is_verified(&self) -> bool {
         self.is_verified.load(Ordering::Relaxed)
     }
 
     /// Fails unless the database may be used. Its range is compared only once, because a node keeps
     /// using the shards that a move leaves behind.
-    pub(crate) fn verify(&self, record: Option<&Record>) -> Result<(), PostgresError> {
+    pub fn verify(&self, record: Option<&Record>) -> Result<(), PostgresError> {
         let record = record.ok_or_else(empty)?;
         if self.is_verified() {
             return self.compare_store(&record.store_id);
@@ -177,7 +177,7 @@ impl Placement {
     }
 
     /// Fails unless `record` is that of this database, although its first start may be incomplete.
-    pub(crate) fn compare(&self, record: &Record) -> Result<(), PostgresError> {
+    pub fn compare(&self, record: &Record) -> Result<(), PostgresError> {
         self.compare_store(&record.store_id)?;
 
         let reason = if record.state == IMPORTING {
@@ -203,7 +203,7 @@ impl Placement {
         Err(PostgresError::Mismatch(reason))
     }
 
-    pub(crate) fn compare_store(&self, store_id: &str) -> Result<(), PostgresError> {
+    pub fn compare_store(&self, store_id: &str) -> Result<(), PostgresError> {
         if store_id == self.store_id {
             return Ok(());
         }

@@ -33,7 +33,8 @@ pub(crate) type PooledConnection = Object<Connector>;
 
 /// Whether a move can fence shards while the transaction that has checked them is still open.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Moves {
+#[doc(hidden)]
+pub enum Moves {
     /// A move waits until the transaction ends.
     Blocked,
     /// The check takes no lock.
@@ -62,7 +63,7 @@ pub struct PostgresPool {
 impl PostgresPool {
     /// Creates a pool of up to `size` connections, and connects once to check the database.
     /// `lock_timeout`, such as `"10s"`, applies unless the role or the server has one. One of
-    /// several [`Databases`](crate::postgres::Databases) is checked before its first use instead.
+    /// several `Databases` is checked before its first use instead.
     ///
     /// # Errors
     ///
@@ -87,7 +88,8 @@ impl PostgresPool {
     }
 
     /// Creates a pool without connecting.
-    pub(crate) fn new(postgres: &Postgres, size: usize, lock_timeout: &str) -> Self {
+    #[doc(hidden)]
+    pub fn new(postgres: &Postgres, size: usize, lock_timeout: &str) -> Self {
         let connector = Connector {
             postgres: postgres.clone(),
         };
@@ -123,17 +125,19 @@ impl PostgresPool {
 
     /// Lets each attempt to connect finish, even if its caller is cancelled. A caller whose timeout
     /// is shorter than an attempt could otherwise never get a connection.
-    pub(crate) const fn detach_attempts(&mut self) {
+    #[doc(hidden)]
+    pub const fn detach_attempts(&mut self) {
         self.is_detached = true;
     }
 
-    /// Returns whether the database is one of several [`Databases`](crate::postgres::Databases), so
+    /// Returns whether the database is one of several `Databases`, so
     /// that opening a component must not wait for it.
     pub(crate) const fn is_lazy(&self) -> bool {
         self.placement.is_some()
     }
 
-    pub(crate) async fn create_schema(&self, postgres: &Postgres) -> Result<(), PostgresError> {
+    #[doc(hidden)]
+    pub async fn create_schema(&self, postgres: &Postgres) -> Result<(), PostgresError> {
         let Some(schema) = &postgres.schema else {
             return Ok(());
         };
@@ -185,7 +189,8 @@ impl PostgresPool {
     }
 
     /// Takes a connection from the pool without starting a transaction.
-    pub(crate) async fn get(&self) -> Result<PooledConnection, PostgresError> {
+    #[doc(hidden)]
+    pub async fn get(&self) -> Result<PooledConnection, PostgresError> {
         self.verify().await?;
         self.connect().await
     }
@@ -217,7 +222,8 @@ impl PostgresPool {
 
     /// Adds `statement` to the SQL that this pool runs at the start of every transaction from now
     /// on.
-    pub(crate) fn on_begin(&mut self, statement: &str) {
+    #[doc(hidden)]
+    pub fn on_begin(&mut self, statement: &str) {
         self.on_begin_sql += &format!("; {statement}");
     }
 
@@ -244,7 +250,8 @@ impl PostgresPool {
 
     /// Runs one statement as a transaction, in one round trip. It tries to connect for up to
     /// `reconnect_timeout`. The transaction can commit even if this fails or is cancelled.
-    pub(crate) async fn commit_one(
+    #[doc(hidden)]
+    pub async fn commit_one(
         &self,
         sql: &str,
         parameters: &[(&(dyn ToSql + Sync), Type)],
@@ -268,7 +275,8 @@ impl PostgresPool {
 
     /// Like [`commit_one`](Self::commit_one), but without the pool's settings, for a function that
     /// takes care of them. That saves the server several statements.
-    pub(crate) async fn call(
+    #[doc(hidden)]
+    pub async fn call(
         &self,
         sql: &str,
         parameters: &[(&(dyn ToSql + Sync), Type)],
@@ -286,13 +294,15 @@ impl PostgresPool {
     }
 
     /// Closes the connections that are not in use.
-    pub(crate) fn close_idle(&self) {
+    #[doc(hidden)]
+    pub fn close_idle(&self) {
         self.connections.retain(|_, _| false);
     }
 
     /// Returns the shards that the database may serve, as `transaction` sees them. Takes one
     /// statement, or none unless the pool is lazy.
-    pub(crate) async fn unfenced_shards(
+    #[doc(hidden)]
+    pub async fn unfenced_shards(
         &self,
         transaction: &PostgresTransaction,
         moves: Moves,
@@ -325,11 +335,8 @@ impl PostgresPool {
     }
 
     /// Like [`create_table`](Self::create_table), for the function with this `signature`.
-    pub(crate) async fn create_function(
-        &self,
-        signature: &str,
-        sql: &str,
-    ) -> Result<(), PostgresError> {
+    #[doc(hidden)]
+    pub async fn create_function(&self, signature: &str, sql: &str) -> Result<(), PostgresError> {
         self.create("to_regprocedure", signature, sql).await
     }
 
@@ -363,7 +370,8 @@ impl PostgresPool {
 
     /// Returns a new owner epoch (fencing token), higher than `floor` and than all earlier ones in
     /// this database.
-    pub(crate) async fn new_epoch(&self, floor: i64) -> Result<i64, PostgresError> {
+    #[doc(hidden)]
+    pub async fn new_epoch(&self, floor: i64) -> Result<i64, PostgresError> {
         self.create_table("greenroom_owners", super::OWNERS_SCHEMA_SQL)
             .await?;
 
@@ -417,7 +425,8 @@ impl PostgresTransaction {
 
     /// Returns the connection to the pool, after a statement has ended the transaction. Fails if
     /// that has committed only locally.
-    pub(crate) fn release(mut self) -> Result<(), PostgresError> {
+    #[doc(hidden)]
+    pub fn release(mut self) -> Result<(), PostgresError> {
         self.connection().check_replicated()?;
         self.0 = None;
         Ok(())
@@ -451,7 +460,8 @@ impl Drop for PostgresTransaction {
 ///
 /// If the first fails, the second only says that the transaction is aborted. A plain `try_join`
 /// could see that error first, and would hide the cause.
-pub(crate) async fn pipelined<A, B, E>(
+#[doc(hidden)]
+pub async fn pipelined<A, B, E>(
     first: impl Future<Output = Result<A, E>>,
     second: impl Future<Output = Result<B, E>>,
 ) -> Result<(A, B), E> {
@@ -460,10 +470,8 @@ pub(crate) async fn pipelined<A, B, E>(
 }
 
 /// Retries an idempotent `operation` with backoff while it fails transiently, for up to `timeout`.
-pub(crate) async fn retry<T, F>(
-    timeout: Duration,
-    operation: impl Fn() -> F,
-) -> Result<T, PostgresError>
+#[doc(hidden)]
+pub async fn retry<T, F>(timeout: Duration, operation: impl Fn() -> F) -> Result<T, PostgresError>
 where
     F: Future<Output = Result<T, PostgresError>>,
 {

@@ -42,7 +42,14 @@ impl ShardRange {
         self.start
     }
 
-    pub(crate) const fn shards(self) -> Range<u32> {
+    /// Returns the shard after the last one.
+    #[doc(hidden)]
+    pub const fn end(self) -> u32 {
+        self.end
+    }
+
+    #[doc(hidden)]
+    pub const fn shards(self) -> Range<u32> {
         self.start..self.end
     }
 

@@ -10,16 +10,18 @@ use thiserror::Error;
     "{reason}; the replica repairs itself from another voter; if none has an intact copy, keep \
      the data directory and restore a backup"
 )]
-pub(crate) struct Damage {
+#[doc(hidden)]
+pub struct Damage {
     /// Names the file.
     pub(crate) reason: String,
     /// Whether all commands have been applied correctly, so that only reads of that file fail.
-    pub(crate) is_state_valid: bool,
+    pub is_state_valid: bool,
 }
 
 impl Damage {
     /// Returns damage that has affected no command.
-    pub(crate) const fn of_file(reason: String) -> Self {
+    #[doc(hidden)]
+    pub const fn of_file(reason: String) -> Self {
         Self {
             reason,
             is_state_valid: true,

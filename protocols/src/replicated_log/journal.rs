@@ -78,7 +78,8 @@ const ENTRY_SIZE_HINT: usize = 16;
 const EVICTION_INTERVAL_BYTES: u64 = 16 << 20;
 
 /// The most bytes of applied commands that a replica has in memory.
-pub(crate) const MAX_RESIDENT_BYTES: usize = 2 * EVICTION_INTERVAL_BYTES as usize;
+#[doc(hidden)]
+pub const MAX_RESIDENT_BYTES: usize = 2 * EVICTION_INTERVAL_BYTES as usize;
 
 /// The size of the smallest command that is evicted. Its placeholders take about as much memory.
 pub(super) const MIN_EVICTED_SIZE: u32 = 256;

@@ -26,7 +26,8 @@ const FIRST_ENTRY: EntryId = EntryId { term: 1, index: 1 };
 impl StoppedReplica {
     /// Returns the position of the one of `replicas` that has all acknowledged writes. As in an
     /// election, that is the most recent one of a majority. Returns `None` if all are missing.
-    pub(crate) fn most_recent(replicas: &[Option<Self>]) -> Result<Option<usize>, Failure> {
+    #[doc(hidden)]
+    pub fn most_recent(replicas: &[Option<Self>]) -> Result<Option<usize>, Failure> {
         let found = || {
             replicas
                 .iter()
@@ -78,7 +79,8 @@ impl StoppedReplica {
     }
 
     /// Returns the state after all entries. Its files are linked or copied into `scratch`.
-    pub(crate) fn load<A: StateMachine>(
+    #[doc(hidden)]
+    pub fn load<A: StateMachine>(
         self,
         store: &mut OfflineStore<'_>,
         scratch: &Path,
@@ -126,7 +128,8 @@ impl StoppedReplica {
     }
 
     /// Stages the snapshot of `state` for a replica of `log` that is about to be created.
-    pub(crate) fn stage_snapshot(
+    #[doc(hidden)]
+    pub fn stage_snapshot(
         store: &mut OfflineStore<'_>,
         log: &str,
         state: &impl StateMachine,
@@ -164,7 +167,8 @@ impl StoppedReplica {
     }
 
     /// Creates the only replica of `log`, as after a recovery. It is empty without a `snapshot`.
-    pub(crate) fn create(
+    #[doc(hidden)]
+    pub fn create(
         store: &mut OfflineStore<'_>,
         log: &str,
         group: GroupId,

@@ -36,7 +36,7 @@ use crate::statistics::{Sample, Statistics, samples};
 ///
 /// It uses the [local replica](Self::set_replica) if there is one, and otherwise sends its requests
 /// to the leader among the [voters](Self::set_voters). Both can change at any time. Pass it to
-/// [`ReplicatedEntityStore::start`](crate::durable::store::ReplicatedEntityStore::start) on each
+/// `ReplicatedEntityStore::start` on each
 /// node. A `Cluster` does this.
 pub struct LogProxy<A: StateMachine> {
     replica: Arc<Mutex<Option<ReplicatedLog<A>>>>,
@@ -46,7 +46,8 @@ pub struct LogProxy<A: StateMachine> {
 }
 
 /// A read that can be sent to another node.
-pub(crate) trait Query: Serialize + DeserializeOwned + Send + Sync + 'static {
+#[doc(hidden)]
+pub trait Query: Serialize + DeserializeOwned + Send + Sync + 'static {
     type State: StateMachine;
     type Answer: Serialize + DeserializeOwned + Send + 'static;
 
@@ -70,7 +71,8 @@ impl<A: StateMachine> LogProxy<A> {
         }
     }
 
-    pub(crate) fn local(replica: &ReplicatedLog<A>) -> Self {
+    #[doc(hidden)]
+    pub fn local(replica: &ReplicatedLog<A>) -> Self {
         Self {
             replica: Arc::new(Mutex::new(Some(replica.clone()))),
             client: None,
@@ -115,7 +117,8 @@ impl<A: StateMachine> LogProxy<A> {
     }
 
     /// Proposes an idempotent `command`, which may be applied several times.
-    pub(crate) async fn propose(&self, command: &A::Command) -> Result<A::Response, ProposeError> {
+    #[doc(hidden)]
+    pub async fn propose(&self, command: &A::Command) -> Result<A::Response, ProposeError> {
         if let Some(replica) = self.replica() {
             let result = replica.propose(command).await;
             if !self.was_withdrawn(&result) {
@@ -129,7 +132,8 @@ impl<A: StateMachine> LogProxy<A> {
         decode_response::<A>(&response)
     }
 
-    pub(crate) async fn read<Q: Query<State = A>>(
+    #[doc(hidden)]
+    pub async fn read<Q: Query<State = A>>(
         &self,
         query: &Arc<Q>,
     ) -> Result<Result<Q::Answer, StorageError>, ProposeError> {
@@ -164,10 +168,8 @@ impl<A: StateMachine> LogProxy<A> {
     }
 
     /// Starts to serve other nodes, whenever this one has a replica.
-    pub(crate) async fn serve<Q: Query<State = A>>(
-        &self,
-        system: &System,
-    ) -> Result<(), SpawnError> {
+    #[doc(hidden)]
+    pub async fn serve<Q: Query<State = A>>(&self, system: &System) -> Result<(), SpawnError> {
         let Some(client) = &self.client else {
             return Ok(());
         };

@@ -174,7 +174,8 @@ impl RaftHandle {
     }
 
     /// Makes the replica take a snapshot, which frees the entries and the files before it.
-    pub(crate) fn request_snapshot(&self) {
+    #[doc(hidden)]
+    pub fn request_snapshot(&self) {
         _ = self
             .driver
             .try_tell(DriverMsg::Host(ReplicaMsg::TakeSnapshot));
@@ -199,7 +200,8 @@ impl RaftHandle {
         }
     }
 
-    pub(crate) fn info(&self) -> BoxFuture<'_, Result<ReplicaInfo, AskError>> {
+    #[doc(hidden)]
+    pub fn info(&self) -> BoxFuture<'_, Result<ReplicaInfo, AskError>> {
         let request = |reply| DriverMsg::Host(ReplicaMsg::Inspect(reply));
         Box::pin(self.driver.ask(request))
     }

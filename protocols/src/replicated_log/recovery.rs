@@ -69,35 +69,40 @@ pub(super) fn with_original_scope(event: Event) -> Event {
 }
 
 /// The verified journal of a replica that is not running.
-pub(crate) struct StoppedReplica(pub(super) StoredReplica);
+#[doc(hidden)]
+#[expect(missing_debug_implementations, reason = "no user sees this type")]
+pub struct StoppedReplica(pub(super) StoredReplica);
 
 impl StoppedReplica {
     /// Reads the journal `name`. Returns `None` if its first start was still waiting for peers.
-    pub(crate) fn read(
-        store: &mut OfflineStore<'_>,
-        name: &str,
-    ) -> Result<Option<Self>, StartError> {
+    #[doc(hidden)]
+    pub fn read(store: &mut OfflineStore<'_>, name: &str) -> Result<Option<Self>, StartError> {
         Ok(StoredReplica::read(store, name, Retention::AfterSnapshot)?.map(Self))
     }
 
-    pub(crate) fn log(&self) -> &str {
+    #[doc(hidden)]
+    pub fn log(&self) -> &str {
         &self.0.log
     }
 
-    pub(crate) const fn node(&self) -> &NodeName {
+    #[doc(hidden)]
+    pub const fn node(&self) -> &NodeName {
         &self.0.state.replica.node
     }
 
-    pub(crate) fn last_index(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn last_index(&self) -> u64 {
         self.0.last_entry().index
     }
 
-    pub(crate) fn cluster_id(&self) -> u8 {
+    #[doc(hidden)]
+    pub fn cluster_id(&self) -> u8 {
         cluster_id_of(self.0.state.hard_state.term)
     }
 
     /// Returns the write that makes this the replica on `node` of a new group of `members`.
-    pub(crate) fn recover(
+    #[doc(hidden)]
+    pub fn recover(
         self,
         cluster_id: u8,
         node: &NodeName,

@@ -22,7 +22,9 @@ use crate::journal::{OWNER_KEYSPACE, REPLICA_INDEX, RecordKey, StateDirectory, W
 const PAGE_BYTES: u64 = 16 * CHUNK_SIZE as u64;
 
 /// The part of a backup that is not in the journals.
-pub(crate) struct SnapshotBackup {
+#[doc(hidden)]
+#[expect(missing_debug_implementations, reason = "no user sees this type")]
+pub struct SnapshotBackup {
     directory: Arc<StateDirectory>,
     /// Keeps all snapshots until it is known which ones the copy of the journals refers to.
     all_retained: Option<Arc<Path>>,
@@ -52,7 +54,8 @@ const fn chunk_key(journal: u64, snapshot: u64, offset: u64) -> RecordKey {
 
 impl SnapshotBackup {
     /// Must be called before the first journal is read.
-    pub(crate) fn begin(directory: &Arc<StateDirectory>) -> Self {
+    #[doc(hidden)]
+    pub fn begin(directory: &Arc<StateDirectory>) -> Self {
         Self {
             directory: Arc::clone(directory),
             all_retained: Some(directory.retain(directory.path())),
@@ -64,7 +67,8 @@ impl SnapshotBackup {
     }
 
     /// Observes a change to the copy of the journals.
-    pub(crate) fn observe(&mut self, op: &WriteOp) {
+    #[doc(hidden)]
+    pub fn observe(&mut self, op: &WriteOp) {
         let WriteOp::Put(key, record) = op else {
             return;
         };
@@ -87,7 +91,8 @@ impl SnapshotBackup {
 
     /// Returns the next records, or none at the end. Call it once the journals are copied. Blocks
     /// the calling thread.
-    pub(crate) fn next_page(&mut self) -> io::Result<Vec<WriteOp>> {
+    #[doc(hidden)]
+    pub fn next_page(&mut self) -> io::Result<Vec<WriteOp>> {
         if let Some(_retained) = self.all_retained.take() {
             self.open_snapshots()?;
         }

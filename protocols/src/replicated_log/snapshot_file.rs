@@ -61,7 +61,8 @@ pub(super) fn corrupt(path: &Path, offset: u64, why: &str) -> io::Error {
 
 impl SnapshotFile {
     /// Reads the file at `path`, which must be durable, to compute its checksums.
-    pub(crate) fn read(path: &Path) -> io::Result<Self> {
+    #[doc(hidden)]
+    pub fn read(path: &Path) -> io::Result<Self> {
         let checksums = File::open(path).and_then(|file| Checksums::of(file, io::sink()));
         Ok(Self {
             path: path.to_owned(),
@@ -92,7 +93,8 @@ impl SnapshotFile {
     }
 
     /// Reads the whole file. An error of the kind `InvalidData` means that it is damaged.
-    pub(crate) fn verify(&self) -> io::Result<()> {
+    #[doc(hidden)]
+    pub fn verify(&self) -> io::Result<()> {
         self.visit(0..u64::MAX, |_| Ok(()))
     }
 

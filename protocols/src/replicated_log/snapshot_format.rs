@@ -101,7 +101,8 @@ impl<'a> SnapshotWriter<'a> {
 
     /// Appends `files`. They are linked instead of copied if the journal allows it, and if less
     /// than a block precedes them.
-    pub(crate) fn write_files(&mut self, files: &[&SnapshotFile]) -> Result<(), CodecError> {
+    #[doc(hidden)]
+    pub fn write_files(&mut self, files: &[&SnapshotFile]) -> Result<(), CodecError> {
         let mut write = || {
             let lengths = files.iter().map(|file| file.length());
             let header = [FILES | files.len() as u64].into_iter().chain(lengths);
@@ -185,7 +186,8 @@ impl<'a> SnapshotReader<'a> {
     }
 
     /// Creates the files that [`SnapshotWriter::write_files`] wrote, at `paths`.
-    pub(crate) fn read_files(&mut self, paths: &[PathBuf]) -> io::Result<Vec<SnapshotFile>> {
+    #[doc(hidden)]
+    pub fn read_files(&mut self, paths: &[PathBuf]) -> io::Result<Vec<SnapshotFile>> {
         let mut read_lengths = || match self.next_number()? {
             number if number == FILES | paths.len() as u64 => self.file_lengths(number),
             _ => Err(unknown_format()),

@@ -97,7 +97,7 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// Raises each counter that issues fencing tokens, versions or IDs to at least `floor`. It must
     /// be deterministic. Default: does nothing.
     ///
-    /// After a [disaster recovery](crate::backup), every replica calls this between the last
+    /// After a disaster recovery, every replica calls this between the last
     /// recovered command and the first new one. The lost commands may have issued numbers that
     /// clients and other systems remember. `floor` is higher than all of those, provided that the
     /// counter rose by less than 2^36 since the previous recovery. A state machine that wraps
@@ -133,7 +133,7 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     }
 
     /// Returns counters and gauges that describe the state, which the
-    /// [`Inspector`](crate::inspect::Inspector::log) reports under the log's name. It must be
+    /// `Inspector` reports under the log's name. It must be
     /// cheap. A state machine that wraps another one must forward this call. Default: none.
     fn samples(&self) -> Vec<Sample> {
         Vec::new()

@@ -89,13 +89,15 @@ impl Sharding {
     }
 
     /// Waits until the shard of `key` has lost the owner that it has when this is first polled.
-    pub(crate) async fn reassigned(&self, actor_type: &str, key: &(impl Display + Sync + ?Sized)) {
+    #[doc(hidden)]
+    pub async fn reassigned(&self, actor_type: &str, key: &(impl Display + Sync + ?Sized)) {
         let shard = self.routing.shard_of(key);
         self.routing.reassigned(actor_type, shard).await;
     }
 
     /// Returns a future that completes when the owner of any shard may have changed.
-    pub(crate) fn routes_changed(&self) -> impl Future<Output = ()> {
+    #[doc(hidden)]
+    pub fn routes_changed(&self) -> impl Future<Output = ()> {
         self.routing.changed.notified()
     }
 
@@ -108,30 +110,36 @@ impl Sharding {
 
     /// Returns a random number. It depends on the node's name and generation, because systems with
     /// a fixed seed draw the same numbers, also after a restart.
-    pub(crate) fn unique_number(&self, system: &System) -> u64 {
+    #[doc(hidden)]
+    pub fn unique_number(&self, system: &System) -> u64 {
         let node = &self.routing.node;
         let name = u64::from(crc32c::crc32c(node.name().as_bytes())) << 32;
         system.random() ^ name ^ node.generation().number()
     }
 
-    pub(crate) fn lease_expiry(&self) -> tokio::time::Instant {
+    #[doc(hidden)]
+    pub fn lease_expiry(&self) -> tokio::time::Instant {
         self.routing.lease_expiry()
     }
 
-    pub(crate) fn lease_duration(&self) -> Duration {
+    #[doc(hidden)]
+    pub fn lease_duration(&self) -> Duration {
         self.routing.lease_duration()
     }
 
-    pub(crate) fn shard_count(&self) -> u32 {
+    #[doc(hidden)]
+    pub fn shard_count(&self) -> u32 {
         self.routing.config.values().shard_count
     }
 
-    pub(crate) fn shard_of(&self, key: &str) -> u32 {
+    #[doc(hidden)]
+    pub fn shard_of(&self, key: &str) -> u32 {
         shard_of(key, self.shard_count())
     }
 
     /// Returns a key for each shard, which is `prefix` with a number.
-    pub(crate) fn key_per_shard(&self, prefix: &str) -> Vec<String> {
+    #[doc(hidden)]
+    pub fn key_per_shard(&self, prefix: &str) -> Vec<String> {
         let mut keys = BTreeMap::new();
         for number in 0_u64.. {
             let key = format!("{prefix}{number}");
@@ -143,52 +151,61 @@ impl Sharding {
         keys.into_values().collect()
     }
 
-    pub(crate) fn last_owner(&self, actor_type: &str, shard: u32) -> Option<MemberId> {
+    #[doc(hidden)]
+    pub fn last_owner(&self, actor_type: &str, shard: u32) -> Option<MemberId> {
         let region = self.routing.region.lock();
         Some(region.last_owner(actor_type, shard)?.node.clone())
     }
 
     /// Returns the epoch of `shard` if it is assigned to this node, and is not asked to move.
-    pub(crate) fn kept_epoch(&self, actor_type: &str, shard: u32) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn kept_epoch(&self, actor_type: &str, shard: u32) -> Option<u64> {
         let is_moving = self.routing.region.lock().is_moving(actor_type, shard);
         let epoch = self.routing.assigned_epoch(actor_type, shard);
         epoch.filter(|_| !is_moving)
     }
 
     /// Returns the epoch of `shard` if this node owns it and the lease is valid.
-    pub(crate) fn owned_epoch(&self, actor_type: &str, shard: u32) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn owned_epoch(&self, actor_type: &str, shard: u32) -> Option<u64> {
         self.routing.owned_epoch(actor_type, shard)
     }
 
     /// Returns the [`owned_epoch`](Self::owned_epoch) of each shard.
-    pub(crate) fn owned_epochs(&self, actor_type: &str) -> Vec<Option<u64>> {
+    #[doc(hidden)]
+    pub fn owned_epochs(&self, actor_type: &str) -> Vec<Option<u64>> {
         self.routing.owned_epochs(actor_type)
     }
 
     /// Returns the epoch of each shard whose last known owner is this node, even without a lease.
-    pub(crate) fn assigned_epochs(&self, actor_type: &str) -> Vec<Option<u64>> {
+    #[doc(hidden)]
+    pub fn assigned_epochs(&self, actor_type: &str) -> Vec<Option<u64>> {
         self.routing.assigned_epochs(actor_type)
     }
 
     /// Returns the epoch of each shard that this node is asked to give up. That includes one that
     /// it has released, until the next owner is known.
-    pub(crate) fn moving_epochs(&self, actor_type: &str) -> Vec<Option<u64>> {
+    #[doc(hidden)]
+    pub fn moving_epochs(&self, actor_type: &str) -> Vec<Option<u64>> {
         self.routing.moving_epochs(actor_type)
     }
 
     /// From now on, lets the handoff of a shard of `actor_type` begin only if it is among `allowed`
     /// with its epoch. Until then, its actors work as usual.
-    pub(crate) fn allow_handoffs(&self, actor_type: &str, allowed: BTreeSet<(u32, u64)>) {
+    #[doc(hidden)]
+    pub fn allow_handoffs(&self, actor_type: &str, allowed: BTreeSet<(u32, u64)>) {
         self.routing.allow_handoffs(actor_type, allowed);
     }
 
     /// Returns whether this node has ever learned of an owner for `key`.
-    pub(crate) fn has_owner(&self, actor_type: &str, key: &str) -> bool {
+    #[doc(hidden)]
+    pub fn has_owner(&self, actor_type: &str, key: &str) -> bool {
         self.last_epoch(actor_type, key).is_some()
     }
 
     /// Returns the epoch of the last known owner of `key`.
-    pub(crate) fn last_epoch(&self, actor_type: &str, key: &str) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn last_epoch(&self, actor_type: &str, key: &str) -> Option<u64> {
         self.routing.last_epoch(actor_type, self.shard_of(key))
     }
 
@@ -201,7 +218,8 @@ impl Sharding {
     }
 
     /// Returns the counters of each actor type that this node has started.
-    pub(crate) fn router_stats(&self) -> Vec<(String, RouterStats)> {
+    #[doc(hidden)]
+    pub fn router_stats(&self) -> Vec<(String, RouterStats)> {
         self.routing
             .routers()
             .into_iter()

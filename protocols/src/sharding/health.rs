@@ -36,7 +36,8 @@ impl Sharding {
         let _ = self.region.tell(input).timeout(Duration::MAX).await;
     }
 
-    pub(crate) fn is_impaired(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_impaired(&self) -> bool {
         self.routing.is_impaired.load(Ordering::Relaxed)
     }
 

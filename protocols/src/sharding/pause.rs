@@ -46,13 +46,15 @@ impl Sharding {
     }
 
     /// Returns whether work must wait, which it also does until this node has had a lease.
-    pub(crate) fn is_paused(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_paused(&self) -> bool {
         let pause = self.granted_pause();
         pause.is_none_or(|pause| pause.reason.is_some())
     }
 
     /// Waits while work [is paused](Self::is_paused).
-    pub(crate) async fn resumed(&self) {
+    #[doc(hidden)]
+    pub async fn resumed(&self) {
         // The first check spares the usual case a registration.
         if self.is_paused() {
             self.wait_until(|| !self.is_paused()).await;
@@ -61,7 +63,8 @@ impl Sharding {
 
     /// Returns whether a restore may have lost the record of work that could begin at the wall time
     /// `earliest`.
-    pub(crate) fn may_have_been_lost(&self, earliest: u64) -> bool {
+    #[doc(hidden)]
+    pub fn may_have_been_lost(&self, earliest: u64) -> bool {
         let pause = self.granted_pause();
         pause.is_none_or(|pause| pause.may_have_been_lost(earliest))
     }

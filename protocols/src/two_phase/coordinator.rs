@@ -49,7 +49,7 @@ pub struct Coordinator {
     system: System,
     /// The time for which a transaction is retried after lock conflicts.
     conflict_retry_timeout: Duration,
-    pub(crate) outcomes: Arc<Mutex<TransactionsInfo>>,
+    outcomes: Arc<Mutex<TransactionsInfo>>,
 }
 
 /// The results that [`Transaction::commit`] has returned since a coordinator was opened. Retries
@@ -188,6 +188,11 @@ impl Coordinator {
             Ok(outcome) => Ok(outcome?),
             Err(error) => Err(map_ask_error(&error)),
         }
+    }
+
+    #[doc(hidden)]
+    pub fn outcomes(&self) -> TransactionsInfo {
+        *self.outcomes.lock()
     }
 }
 

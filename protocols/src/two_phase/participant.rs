@@ -195,7 +195,8 @@ impl<P: ResourceManager> Participant<P> {
         Ok(in_doubt)
     }
 
-    pub(crate) async fn samples(&self) -> Result<Vec<Sample>, AskError> {
+    #[doc(hidden)]
+    pub async fn samples(&self) -> Result<Vec<Sample>, AskError> {
         let query = DriverMsg::query(|machine: &Machine<EndpointName, EncodedOperations>, _| {
             machine.coordinator_usage()
         });

@@ -10,13 +10,13 @@ use greenroom::System;
 use greenroom::remote::NodeBuilder;
 use greenroom::testkit::run_cluster;
 use greenroom::unstable::durable::EntityRuntime;
-use greenroom_protocols::inspect::{ClusterInfo, Inspector};
+use greenroom_durable::inspect::{ClusterInfo, Inspector};
+use greenroom_durable::saga::{
+    SagaConfig, SagaDefinition, Sagas, SagasExt, StepConfig, StepContext, StepError,
+};
 use greenroom_protocols::journal::{JournalStore, MemoryStorage};
 use greenroom_protocols::membership::Membership;
 use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, ReplicatedLogExt};
-use greenroom_protocols::saga::{
-    SagaConfig, SagaDefinition, Sagas, SagasExt, StepConfig, StepContext, StepError,
-};
 use greenroom_protocols::sharding::{MemberId, ShardMap, Sharding};
 use greenroom_resilience::{CircuitBreakerConfig, Pipeline};
 use tokio::time::{sleep, timeout};

@@ -11,11 +11,11 @@ use greenroom::resilience::Backoff;
 use greenroom::testkit::{self, for_seeds};
 use greenroom::unstable::durable::store::ReplicatedEntityStore;
 use greenroom::{System, codec};
-use greenroom_protocols::journal::MemoryDisk;
-use greenroom_protocols::saga::{
+use greenroom_durable::saga::{
     Aborted, HistoryEventKind, IdempotencyTable, SagaConfig, SagaDefinition, SagaError,
     SagaOutcome, SagaSignal, Sagas, SagasExt, StepConfig, StepContext, StepError,
 };
+use greenroom_protocols::journal::MemoryDisk;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

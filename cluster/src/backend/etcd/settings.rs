@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::fmt;
 
 use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp};
-use greenroom_protocols::backup;
+use greenroom_durable::backup;
 use greenroom_protocols::replicated_log::external::StoreError;
 
 use super::client::{Client, TIMEOUT};

@@ -8,13 +8,14 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom::remote::Node;
+use greenroom_durable::backup;
+use greenroom_protocols::Health;
 use greenroom_protocols::host::Retry;
 use greenroom_protocols::membership::MemberId;
 use greenroom_protocols::replicated_log::external::{
     ClusterRows, ClusterTables, Election, LogStore, MemberRow, RoundRequest, StoreError,
 };
 use greenroom_protocols::replicated_log::{GroupId, LeaderInfo};
-use greenroom_protocols::{Health, backup};
 use tokio::time::Instant;
 
 use super::database::Database;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use greenroom::codec::Stored;
 use greenroom::codec::reflection::{self, Embedded, MessageType, StoredType};
-use greenroom_protocols::release::Retired;
-use greenroom_protocols::saga::reflection::StoredDefinition;
+use greenroom_durable::release::Retired;
+use greenroom_durable::saga::reflection::StoredDefinition;
 
 use super::description::{Component, Description, Role, SEPARATOR, short_name, without_case};
 use super::finding::Advice;

@@ -137,7 +137,8 @@ pub struct ClusterRows {
 
 impl ClusterState {
     /// Returns `None` unless the schema belongs to a cluster on PostgreSQL alone.
-    pub(crate) async fn read(client: &Client) -> Result<Option<Self>, PostgresError> {
+    #[doc(hidden)]
+    pub async fn read(client: &Client) -> Result<Option<Self>, PostgresError> {
         let query = "SELECT to_regclass('greenroom_cluster') IS NOT NULL";
         let exists: bool = client.query_typed_one(query, &[]).await?.try_get(0)?;
         if !exists {
@@ -156,7 +157,8 @@ impl ClusterState {
 
     /// Returns the state, and fails unless the cluster of an existing schema has the `expected`
     /// coordination.
-    pub(crate) async fn expect(
+    #[doc(hidden)]
+    pub async fn expect(
         client: &Client,
         expected: Coordination,
     ) -> Result<Option<Self>, PostgresError> {
@@ -179,7 +181,8 @@ impl ClusterState {
 }
 
 impl ClusterTables {
-    pub(crate) const SCHEMA_SQL: &str = include_str!("cluster.sql");
+    #[doc(hidden)]
+    pub const SCHEMA_SQL: &str = include_str!("cluster.sql");
 
     /// Returns `postgres` as the first database of a cluster on PostgreSQL alone. A schema is
     /// created for that kind of cluster, and one of another kind is refused.

@@ -21,7 +21,9 @@ const SNAPSHOT_INDEX: u64 = 2;
 /// The ID of all converted entries. No other entry can ever have had their indexes.
 const ENTRY_ID: u64 = 0;
 
-pub(crate) struct ConvertedLog {
+#[doc(hidden)]
+#[expect(missing_debug_implementations, reason = "no user sees this type")]
+pub struct ConvertedLog {
     name: String,
     snapshot: Option<Bytes>,
     entries: Vec<Bytes>,
@@ -29,7 +31,8 @@ pub(crate) struct ConvertedLog {
 
 impl ConvertedLog {
     /// Converts the replica of the log `name` in `store`.
-    pub(crate) fn read(store: &mut OfflineStore<'_>, name: &str) -> Result<Self, Failure> {
+    #[doc(hidden)]
+    pub fn read(store: &mut OfflineStore<'_>, name: &str) -> Result<Self, Failure> {
         let StoppedReplica(replica) = StoppedReplica::read(store, name)?.ok_or("it is missing")?;
         let entry = |token_floor, commands| {
             encode(&Entry {
@@ -80,7 +83,8 @@ impl ConvertedLog {
     }
 
     /// Inserts the log in the open transaction of `client`.
-    pub(crate) async fn insert(&self, client: &Client) -> Result<(), tokio_postgres::Error> {
+    #[doc(hidden)]
+    pub async fn insert(&self, client: &Client) -> Result<(), tokio_postgres::Error> {
         let name: Parameter<'_> = (&self.name, Type::TEXT);
         let mut last_index = 0;
 

@@ -21,7 +21,7 @@ mod backend;
 #[cfg(feature = "postgres")]
 mod cluster_tables;
 #[cfg(feature = "postgres")]
-mod conversion;
+pub(crate) mod conversion;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod replica;
@@ -35,8 +35,6 @@ pub use backend::{Election, ExternalLogExt};
 pub use cluster_tables::{
     ClusterRows, ClusterState, ClusterTables, LeaderRow, MemberRow, RoundRequest,
 };
-#[cfg(feature = "postgres")]
-pub(crate) use conversion::ConvertedLog;
 #[cfg(feature = "postgres")]
 pub use postgres::PostgresLogStore;
 pub use store::{LogStore, Page, Position, StoreError};

@@ -80,7 +80,8 @@ pub struct PostgresLogStore {
 }
 
 impl PostgresLogStore {
-    pub(crate) const SCHEMA_SQL: &str = SCHEMA_SQL;
+    #[doc(hidden)]
+    pub const SCHEMA_SQL: &str = SCHEMA_SQL;
 
     /// Opens the log `name`, and creates the tables if they are missing.
     ///

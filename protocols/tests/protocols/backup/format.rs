@@ -2,7 +2,7 @@
 
 use crc32c::crc32c;
 use greenroom::testkit;
-use greenroom_protocols::backup::{self, BackupError, Restore, verify};
+use greenroom_durable::backup::{self, BackupError, Restore, verify};
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
 use greenroom_protocols::replicated_log::MemberKind;
 

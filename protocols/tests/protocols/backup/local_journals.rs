@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use greenroom::{System, testkit};
-use greenroom_protocols::backup::{self, BackupError, Contents, Restore};
+use greenroom_durable::backup::{self, BackupError, Contents, Restore};
 use greenroom_protocols::journal::{JournalExt, JournalStore, MemoryDisk, MemoryStorage};
 use greenroom_protocols::replicated_log::{
     MemberKind, ReplicatedLog, ReplicatedLogExt, StateMachine,

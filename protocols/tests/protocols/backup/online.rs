@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::join;
 use greenroom::{System, testkit};
-use greenroom_protocols::backup::{self, BackupError, Restore};
+use greenroom_durable::backup::{self, BackupError, Restore};
 use greenroom_protocols::journal::{
     Journal, JournalExt, JournalStore, MemoryDisk, MemoryStorage, RecordKey, WriteBatch,
 };

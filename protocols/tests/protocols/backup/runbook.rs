@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use greenroom::System;
 use greenroom::testkit::{TestCluster, run_cluster};
-use greenroom_protocols::backup::{self, Restore, force_new_cluster, token_floor};
+use greenroom_durable::backup::{self, Restore, force_new_cluster, token_floor};
 use greenroom_protocols::journal::{MemoryDisk, MemoryStorage, RecordKey, Storage, WriteOp};
 use greenroom_protocols::replicated_log::{GroupId, MemberKind, RaftConfig};
 use greenroom_protocols::{Epoch, FenceGuard, Fenced};

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use greenroom::codec::{CodecError, Stored};
 use greenroom::{System, testkit};
-use greenroom_protocols::backup::token_floor;
+use greenroom_durable::backup::token_floor;
 use greenroom_protocols::consistency::Consistency::{Causal, Eventual, Linearizable};
 use greenroom_protocols::consistency::{ConsistencyError, LogSet, SessionToken, Tracked};
 use greenroom_protocols::replicated_log::external::{

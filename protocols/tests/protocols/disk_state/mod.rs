@@ -16,11 +16,11 @@ use greenroom::unstable::durable::store::{
     EntityStore, EntityStoreState, Owner, Rejection, ReplicatedEntityStore, Scan, ShardWrite,
 };
 use greenroom::{System, testkit};
+use greenroom_durable::saga::{SagaDefinition, Sagas, SagasExt, StepContext, StepError};
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage, StorageError};
 use greenroom_protocols::replicated_log::{
     MemberKind, ReplicatedLog, ReplicatedLogExt, StateMachine,
 };
-use greenroom_protocols::saga::{SagaDefinition, Sagas, SagasExt, StepContext, StepError};
 use greenroom_protocols::sharding::Sharding;
 
 use crate::replicated_log::support::{NODES, TestReplicas};

@@ -9,18 +9,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::System;
-use greenroom::remote::Node;
-use greenroom::remote::TestCa;
+use greenroom::remote::{Node, TestCa};
 use greenroom::testkit::run_cluster;
+use greenroom_durable::EntityRuntime;
+use greenroom_durable::inspect::Inspector;
+use greenroom_durable::saga::{
+    SagaConfig, SagaDefinition, Sagas, SagasExt, StepConfig, StepContext, StepError,
+};
 use greenroom_protocols::Membership;
-use greenroom_protocols::durable::EntityRuntime;
-use greenroom_protocols::inspect::Inspector;
 use greenroom_protocols::journal::{FileStorage, JournalStore, MemoryDisk};
 use greenroom_protocols::replicated_log::{
     KeyValue, MemberKind, ReplicatedLog, ReplicatedLogExt, Sessions,
-};
-use greenroom_protocols::saga::{
-    SagaConfig, SagaDefinition, Sagas, SagasExt, StepConfig, StepContext, StepError,
 };
 use greenroom_protocols::sharding::Sharding;
 use greenroom_protocols::two_phase::{Coordinator, CoordinatorExt, TwoPhaseConfig};

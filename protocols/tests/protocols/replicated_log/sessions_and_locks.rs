@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::{join, join_all};
 use greenroom::testkit::{for_seeds, run_cluster};
-use greenroom_protocols::inspect::Inspector;
+use greenroom_durable::inspect::Inspector;
 use greenroom_protocols::lock::{self, LockError, Locks};
 use greenroom_protocols::replicated_log::{
     KeyValue, KvCommand, ProposeError, SessionRequest, Sessions,

@@ -9,16 +9,17 @@ mod stores;
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use cases::{New, Old, Plain, Untagged, cases, unstorable};
 use greenroom::codec::{CodecError, Stored};
 use greenroom::durable::{DurableConfig, EntityContext, entity};
 use greenroom::unstable::durable::store::EntityStoreState;
-use greenroom_protocols::journal::MemoryDisk;
-use greenroom_protocols::replicated_log::StateMachine;
-use greenroom_protocols::saga::{
+use greenroom_durable::saga::{
     Choreography, ChoreographyExt, SagaDefinition, SagaError, SagaOutcome, Sagas, SagasExt,
 };
+use greenroom_protocols::journal::MemoryDisk;
+use greenroom_protocols::replicated_log::StateMachine;
 use serde::{Deserialize, Serialize};
+
+use cases::{New, Old, Plain, Untagged, cases, unstorable};
 use stores::{Payload, STORES, Store, on_disk, open_log, open_runtime};
 
 impl Payload for Old {}

@@ -10,12 +10,10 @@ use greenroom::durable::{CommandTarget, DurableConfig, DurableEntity, EntityCont
 use greenroom::unstable::durable::EntityRuntime;
 use greenroom::unstable::durable::store::ReplicatedEntityStore;
 use greenroom::{ActorResult, Failure, System};
+use greenroom_durable::saga::{SagaDefinition, SagaState, Sagas, SagasExt, StepContext, StepError};
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
 use greenroom_protocols::replicated_log::{
     MemberKind, ReplicatedLog, ReplicatedLogExt, Sessions, StateMachine,
-};
-use greenroom_protocols::saga::{
-    SagaDefinition, SagaState, Sagas, SagasExt, StepContext, StepError,
 };
 use greenroom_protocols::two_phase::{
     Coordinator, CoordinatorExt, ParticipantKey, ParticipantKeyExt, TableOperation,

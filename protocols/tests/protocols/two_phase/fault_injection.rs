@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use greenroom::System;
 use greenroom::testkit::{self, for_seeds, run_cluster};
-use greenroom_protocols::inspect::Inspector;
+use greenroom_durable::inspect::Inspector;
 use greenroom_protocols::journal::{
     JournalStore, MemoryDisk, MemoryStorage, RecordKey, Storage, StorageError, WriteOp,
 };

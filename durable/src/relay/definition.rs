@@ -1,0 +1,144 @@
+//! [`Inbox`]: the definition of an inbox, and how a node starts it.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use greenroom::Failure;
+use greenroom_protocols::internal::{Sample, Statistics, samples};
+use parking_lot::Mutex;
+
+use super::sender::InboxSender;
+use super::table::InboxTable;
+use super::worker::Relay;
+use crate::config::DurableConfig;
+use crate::entity::instance::erase;
+use crate::runtime::EntityRuntime;
+use crate::shard::queue::INBOX_SENDER;
+use crate::wire::Request;
+
+/// The table leaves the other rows on disk, so this is below the default for entities.
+const DEFAULT_MAX_BACKLOG: usize = 100_000;
+
+/// A table in which an application sends [messages](super::InboxMessage) as part of its own
+/// transactions. If one commits, its messages take effect exactly once. Start it with
+/// `Cluster::inbox`.
+///
+/// This is the transactional outbox pattern, seen from the receiving side. See
+/// `docs/protocols/sqlx.md` for an example and the guarantees.
+#[must_use = "an inbox does nothing until it is started"]
+pub struct Inbox {
+    table: Box<dyn InboxTable>,
+    config: DurableConfig,
+}
+
+impl Inbox {
+    pub(super) fn new(table: impl InboxTable + 'static) -> Self {
+        Self {
+            table: Box::new(table),
+            config: DurableConfig::default().max_backlog(DEFAULT_MAX_BACKLOG),
+        }
+    }
+
+    /// Changes how the messages are delivered: `inbox.configure(|config| config.max_attempts(5))`.
+    ///
+    /// The settings for messages apply, with their usual defaults, except that `max_backlog` is
+    /// 100,000. One recipient can have up to a twentieth of that. Further rows wait in the table.
+    pub fn configure(mut self, change: impl FnOnce(DurableConfig) -> DurableConfig) -> Self {
+        self.config = change(self.config);
+        self
+    }
+}
+
+impl fmt::Debug for Inbox {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Inbox").finish_non_exhaustive()
+    }
+}
+
+/// The metrics of an [`Inbox`] on this node.
+#[derive(Clone)]
+pub struct InboxStatistics {
+    runtime: EntityRuntime,
+    relay: Arc<Relay>,
+}
+
+impl InboxStatistics {
+    /// The name of the entity type that sends the messages.
+    pub const ENTITY_TYPE: &str = INBOX_SENDER;
+}
+
+impl Statistics for InboxStatistics {
+    const KIND: &'static str = "entities";
+
+    async fn samples(&self) -> Option<Vec<Sample>> {
+        let mut samples = self.runtime.registered(INBOX_SENDER)?.samples();
+
+        let measured = *self.relay.backlog.lock();
+        let measured = measured.filter(|(backlog, _)| backlog.rows > 0);
+        let rows = measured.map_or(0, |(backlog, _)| backlog.rows);
+        // It keeps rising while the database does not answer.
+        let age = measured.map_or(0, |(backlog, at)| (backlog.age + at.elapsed()).as_secs());
+
+        samples.extend(samples! {
+            /// Committed rows that wait in the table of the inbox. One node reports them.
+            "greenroom_inbox_backlog" => rows,
+            /// How long the oldest of those rows has waited.
+            "greenroom_inbox_backlog_age_seconds" => age,
+            /// Rows of the inbox that have become messages.
+            "greenroom_inbox_taken_total" => self.relay.taken.load(Ordering::Relaxed),
+            /// Failed attempts to take or count the rows of the inbox.
+            "greenroom_inbox_failures_total" => self.relay.failures.load(Ordering::Relaxed),
+        });
+        Some(samples)
+    }
+}
+
+impl fmt::Debug for InboxStatistics {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("InboxStatistics").finish_non_exhaustive()
+    }
+}
+
+impl EntityRuntime {
+    /// Creates the table of `inbox` if it is missing, and lets this node take its rows. One of the
+    /// nodes that have called this does so at a time.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the table cannot be created, a setting is invalid, or this node has an inbox.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, some of the supporting actors may keep running.
+    pub async fn start_inbox(&self, inbox: Inbox) -> Result<InboxStatistics, Failure> {
+        self.start_inbox_boxed(inbox).await
+    }
+
+    fn start_inbox_boxed(&self, inbox: Inbox) -> BoxFuture<'_, Result<InboxStatistics, Failure>> {
+        Box::pin(async move {
+            let Inbox { table, config } = inbox;
+            table.create().await?;
+            self.start_entities(INBOX_SENDER, config, erase(|_| InboxSender))
+                .await?;
+
+            let actors = self.router().actors::<Request>(INBOX_SENDER);
+            let hosted = self.registered(INBOX_SENDER).zip(actors);
+            let (registered, actors) = hosted.ok_or("the node has stopped")?;
+
+            let relay = Arc::new(Relay {
+                engine: Arc::clone(&registered.engine),
+                table,
+                backlog: Mutex::new(None),
+                taken: AtomicU64::new(0),
+                failures: AtomicU64::new(0),
+            });
+            self.spawn_worker(&actors, Arc::clone(&relay).run().boxed());
+
+            let runtime = self.clone();
+            Ok(InboxStatistics { runtime, relay })
+        })
+    }
+}

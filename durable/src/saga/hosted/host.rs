@@ -1,0 +1,417 @@
+//! [`SagaHost`]: the partitions of one name on one node, and the way of requests to their tasks.
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Either, select};
+use greenroom::codec::CodecError;
+use greenroom::{Actor, ActorResult, Context, Failure, SpawnError, StopReason};
+use greenroom_protocols::host::Retry;
+use greenroom_protocols_core::saga::SagaPlan;
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+use tracing::{Instrument, Span, info_span};
+
+use super::client::SagaClient;
+use super::partition::SagaPartition;
+use super::stored::Start;
+use super::wire::{Action, Order};
+use crate::config::DurableConfig;
+use crate::handle::{OwnedShard, SharedEngine};
+use crate::runtime::EntityRuntime;
+use crate::runtime::registered::RegisteredType;
+use crate::saga::{AnyDefinition, SagaError, SagaInput, SagasInfo};
+use crate::sagas::{PARTITIONS, SagaRecipient, key_of, partition_of};
+use crate::shard::state::AwaitedWrite;
+use crate::store::records::{Body, Position, StoredSignal};
+use crate::wire::{Messages, Receipt, Refusal, not_owned};
+use crate::workers::waiting::RETRY_DELAYS;
+
+/// The most requests between the actor of a partition and its task. Further ones wait in the
+/// mailbox.
+const QUEUE_LEN: usize = 256;
+
+/// The time after which the timer of a saga or a stored signal is delivered again.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
+
+type StartFuture = BoxFuture<'static, Result<(), SagaError>>;
+type StartFn = dyn Fn(String, Action) -> StartFuture + Send + Sync;
+
+pub(in crate::saga) struct SagaHost {
+    pub(super) name: Arc<str>,
+    pub(super) engine: Arc<SharedEngine>,
+    /// The definition that new sagas use, followed by its previous versions.
+    pub(super) definitions: Vec<Arc<AnyDefinition>>,
+    pub(super) gauges: [Gauges; PARTITIONS as usize],
+    pub(super) completed: AtomicU64,
+    pub(super) compensated: AtomicU64,
+    pub(super) throttled: AtomicU64,
+    pub(super) failed_attempts: AtomicU64,
+    client: SagaClient,
+    /// Starts a saga for an entity.
+    start: Box<StartFn>,
+    queues: Vec<mpsc::Sender<Order>>,
+}
+
+/// What a stored saga runs with.
+pub(super) struct Resumable {
+    pub(super) definition: Arc<AnyDefinition>,
+    pub(super) input: SagaInput,
+    pub(super) plan: Arc<SagaPlan>,
+}
+
+/// The state of one partition. All are zero while it does not run on this node.
+#[derive(Default)]
+pub(super) struct Gauges {
+    pub(super) running: AtomicUsize,
+    pub(super) waiting: AtomicU64,
+    pub(super) stuck: Mutex<BTreeSet<Arc<str>>>,
+}
+
+impl SagaHost {
+    /// Runs the sagas `name` on this node. `start` is called for those that entities start.
+    ///
+    /// The future is boxed so that its code is compiled in this crate, and not in each caller's.
+    pub(in crate::saga) fn start<'a>(
+        runtime: &'a EntityRuntime,
+        name: &'a str,
+        definitions: Vec<Arc<AnyDefinition>>,
+        start: Box<StartFn>,
+    ) -> BoxFuture<'a, Result<(), SpawnError>> {
+        Box::pin(async move {
+            if let Err(problem) = validate(&definitions) {
+                let text = format!("cannot start the sagas {name:?}: {problem}");
+                return Err(SpawnError::Failed(Failure::message(text)));
+            }
+
+            let client = SagaClient::new(runtime, name);
+            let config = DurableConfig::default()
+                .max_backlog(definitions[0].config.max_due_timers)
+                // An outcome fails only while no node hosts its entity, which parks it if need be.
+                .max_attempts(u32::MAX);
+            let engine = SharedEngine::new(runtime.node(), client.entity_type(), config, &[]);
+            let capabilities = definitions
+                .iter()
+                .map(|definition| definition.capability())
+                .collect();
+            let registered = RegisteredType::new(&engine, capabilities, None);
+
+            let channels = (0..PARTITIONS).map(|_| mpsc::channel(QUEUE_LEN));
+            let (queues, receivers): (Vec<_>, Vec<_>) = channels.unzip();
+            let sagas = Arc::new(Self {
+                name: name.into(),
+                engine,
+                definitions,
+                gauges: Default::default(),
+                completed: AtomicU64::new(0),
+                compensated: AtomicU64::new(0),
+                throttled: AtomicU64::new(0),
+                failed_attempts: AtomicU64::new(0),
+                client,
+                start,
+                queues,
+            });
+
+            let hosted = Arc::clone(&sagas);
+            let actor = move |key: &str| PartitionActor {
+                sagas: Arc::clone(&hosted),
+                partition: (0..PARTITIONS).find(|partition| key_of(*partition) == key),
+                shard: None,
+            };
+            let entities = runtime.host(registered, actor).await?;
+            runtime.router().add_sagas(name, Arc::<Self>::clone(&sagas));
+
+            for (partition, orders) in (0..).zip(receivers) {
+                let task = Arc::clone(&sagas).run_partition(partition, orders);
+                runtime.spawn_worker(&entities, task.boxed());
+            }
+            Ok(())
+        })
+    }
+
+    /// Runs `partition` whenever this node has the lease on its shard.
+    async fn run_partition(self: Arc<Self>, partition: u8, mut orders: mpsc::Receiver<Order>) -> ! {
+        let number = self.engine.node.sharding.shard_of(key_of(partition));
+        let mut retry = Retry::new(RETRY_DELAYS, &self.engine.node.system);
+
+        loop {
+            let leased = self.engine.wait_for_shard(number);
+            let shard = refuse_during(&mut orders, &not_owned(), leased).await;
+
+            match SagaPartition::open(&self, partition, shard).await {
+                Ok(mut open) => {
+                    retry.reset();
+                    // It ends when the shard is lost, and its callers then ask the next owner.
+                    drop(open.run(&mut orders).await);
+                }
+                Err(refusal) => {
+                    if let Refusal::Failed(error) = &refusal
+                        && let Some(suppressed) = self.engine.admit_warning("partition")
+                    {
+                        let sagas = &*self.name;
+                        tracing::error!(
+                            sagas,
+                            partition,
+                            error,
+                            suppressed,
+                            "cannot open a partition of sagas; retrying"
+                        );
+                    }
+
+                    refuse_during(&mut orders, &refusal, retry.wait()).await;
+                }
+            }
+        }
+    }
+
+    /// Returns the registered definition that has the step graph with `fingerprint`.
+    pub(super) fn definition(&self, fingerprint: u32) -> Option<&Arc<AnyDefinition>> {
+        let mut definitions = self.definitions.iter();
+        definitions.find(|definition| definition.fingerprint == fingerprint)
+    }
+
+    /// Prepares the saga `id` with its definition, or else with `fallback`. The error is the reason
+    /// why it is suspended.
+    pub(super) fn prepare(
+        &self,
+        id: &str,
+        start: &Start,
+        fallback: Option<&Arc<AnyDefinition>>,
+    ) -> Result<Resumable, String> {
+        let definition = self.definition(start.fingerprint).or(fallback).cloned();
+        let definition = definition.ok_or("it was started with steps that this release lacks")?;
+
+        let input = self.definitions[0].decode_input(id, &start.input);
+        let input = input.map_err(|error| error.to_string())?;
+
+        let plan = definition.plan_for(&input);
+        let plan = plan.map_err(|error| error.to_string())?;
+        Ok(Resumable {
+            definition,
+            input,
+            plan,
+        })
+    }
+
+    async fn deliver_in_order(
+        &self,
+        sender_type: &Arc<str>,
+        id: &str,
+        channels: Vec<Messages>,
+    ) -> Result<Vec<Receipt>, Refusal> {
+        let mut receipts = Vec::new();
+        for Messages { sender, messages } in channels {
+            let mut receipt = Receipt::default();
+            for message in messages {
+                let position = message.position;
+                let body = &message.body;
+                let result = if position.is_timer() {
+                    self.wake(id, position).await
+                } else if let Some(signal) = StoredSignal::decode(&body.payload) {
+                    self.signal(id, signal).await
+                } else {
+                    let start = Action::for_entity(sender_type, &sender, &message);
+                    self.start_for_entity(id, body, start).await
+                };
+
+                match result {
+                    Ok(()) => receipt.handled += 1,
+                    Err(SagaError::DuplicateId) if body.callback.is_some() => {
+                        receipt.refusal = Some(Refusal::Conflict);
+                        break;
+                    }
+                    // The timer of a saga is never parked, because nothing else would wake it.
+                    Err(
+                        error @ (SagaError::Input(_)
+                        | SagaError::DuplicateId
+                        | SagaError::Suspended { .. }
+                        | SagaError::NotFound(_)
+                        | SagaError::Finished
+                        | SagaError::SignalTimedOut
+                        | SagaError::SignalConflict
+                        | SagaError::UnknownStep { .. }),
+                    ) if !position.is_timer() => {
+                        receipt.refusal = Some(Refusal::failed(error));
+                        break;
+                    }
+                    Err(error) => return Err(Refusal::Unavailable(error.to_string())),
+                }
+            }
+            receipts.push(receipt);
+        }
+        Ok(receipts)
+    }
+
+    async fn start_for_entity(
+        &self,
+        id: &str,
+        body: &Body,
+        start: Action,
+    ) -> Result<(), SagaError> {
+        let tracer = self.engine.node.system.tracer();
+        let sagas = &*self.name;
+        let span = if tracer.is_enabled() {
+            info_span!(
+                "start",
+                sagas,
+                saga = id,
+                otel.name = format!("{sagas} start")
+            )
+        } else {
+            Span::none()
+        };
+        tracer.set_parent(&span, body.cause.as_deref().copied());
+
+        (self.start)(id.to_owned(), start).instrument(span).await
+    }
+
+    async fn signal(
+        &self,
+        id: &str,
+        signal: Result<StoredSignal, CodecError>,
+    ) -> Result<(), SagaError> {
+        let StoredSignal { name, value } = signal.map_err(SagaError::Input)?;
+        let signal = Action::Signal(name, value);
+        let ask = |action| {
+            self.client
+                .ask(partition_of(id), id, action, DELIVERY_TIMEOUT)
+        };
+        match ask(signal.clone()).await {
+            Err(SagaError::NotFound(_)) => {}
+            answer => return answer.map(drop),
+        }
+
+        // It has overtaken the start, which may also have arrived just before this search.
+        if let Some(start) = self.client.undelivered_start(id).await? {
+            (self.start)(id.to_owned(), start).await?;
+        }
+        ask(signal).await.map(drop)
+    }
+
+    async fn wake(&self, id: &str, timer: Position) -> Result<(), SagaError> {
+        let wake = Action::Wake(timer);
+        let woken = self
+            .client
+            .ask(partition_of(id), id, wake, DELIVERY_TIMEOUT);
+        woken.await.map(drop)
+    }
+
+    pub(super) fn info(&self) -> SagasInfo {
+        let mut info = SagasInfo {
+            completed: self.completed.load(Ordering::Relaxed),
+            compensated: self.compensated.load(Ordering::Relaxed),
+            throttled: self.throttled.load(Ordering::Relaxed),
+            failed_attempts: self.failed_attempts.load(Ordering::Relaxed),
+            ..SagasInfo::default()
+        };
+
+        for gauges in &self.gauges {
+            info.in_flight += gauges.running.load(Ordering::Relaxed);
+            info.waiting += gauges.waiting.load(Ordering::Relaxed);
+            let stuck = gauges.stuck.lock();
+            info.stuck.extend(stuck.iter().map(ToString::to_string));
+        }
+
+        info.stuck.sort_unstable();
+        info
+    }
+}
+
+impl SagaRecipient for SagaHost {
+    fn input_version(&self) -> u32 {
+        self.definitions[0].version
+    }
+
+    fn migrate_result(&self, record: Bytes) -> Result<Bytes, CodecError> {
+        self.definitions[0].migrate_saga_result(record)
+    }
+
+    fn deliver<'a>(
+        &'a self,
+        sender_type: &'a Arc<str>,
+        id: &'a str,
+        channels: Vec<Messages>,
+    ) -> BoxFuture<'a, Result<Vec<Receipt>, Refusal>> {
+        Box::pin(self.deliver_in_order(sender_type, id, channels))
+    }
+}
+
+/// Returns an error that names the first invalid setting of `definitions`.
+fn validate(definitions: &[Arc<AnyDefinition>]) -> Result<(), String> {
+    let config = &definitions[0].config;
+    if config.max_running == 0 || config.max_due_timers == 0 {
+        return Err("`max_running` and `max_due_timers` must not be 0".to_owned());
+    }
+
+    for definition in definitions {
+        definition.validate()?;
+    }
+    Ok(())
+}
+
+/// Awaits `future`, and refuses the requests that arrive in the meantime.
+async fn refuse_during<T>(
+    orders: &mut mpsc::Receiver<Order>,
+    refusal: &Refusal,
+    future: impl Future<Output = T>,
+) -> T {
+    let mut future = pin!(future);
+    loop {
+        match select(&mut future, pin!(orders.recv())).await {
+            Either::Left((output, _)) => return output,
+            Either::Right((Some(order), _)) => order.reply.send(Err(refusal.clone())),
+            Either::Right((None, _)) => return future.await,
+        }
+    }
+}
+
+/// The sharded actor that passes requests to the task of its partition.
+struct PartitionActor {
+    sagas: Arc<SagaHost>,
+    partition: Option<u8>,
+    /// The claim under which it has passed on its last request.
+    shard: Option<OwnedShard>,
+}
+
+impl Actor for PartitionActor {
+    type Msg = Order;
+
+    async fn handle(&mut self, order: Order, _: &mut Context<Self>) -> ActorResult {
+        let Some(partition) = self.partition else {
+            return Ok(());
+        };
+
+        let engine = &self.sagas.engine;
+        let shard = engine.node.sharding.shard_of(key_of(partition));
+        match engine.enter(shard).await {
+            Ok(ownership) => {
+                self.shard = Some(OwnedShard::new(engine, ownership));
+                let queue = &self.sagas.queues[usize::from(partition)];
+                drop(queue.send(order).await);
+            }
+            Err(refusal) => order.reply.send(Err(refusal)),
+        }
+        Ok(())
+    }
+
+    /// The next owner would fence the unfinished writes, and repeat their steps.
+    async fn stopped(&mut self, _: StopReason, _: &mut Context<Self>) -> ActorResult {
+        if let Some(shard) = &self.shard {
+            drop(shard.flush(AwaitedWrite::Last).await);
+        }
+        Ok(())
+    }
+
+    fn describe(_: &Order) -> &'static str {
+        "Saga"
+    }
+
+    fn is_traced(_: &Self::Msg) -> bool {
+        false
+    }
+}

@@ -1,0 +1,154 @@
+//! How a [`SagaPartition`] serves a saga that this release cannot resume.
+//!
+//! # Design
+//!
+//! The saga's machine runs on the stored steps, but only to decide whether a signal or a
+//! cancellation is in time. Its outputs are ignored, and the log gets just the record of the
+//! request. A release that can resume the saga replays that record before it looks at any timeout.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use greenroom_protocols_core::saga::{
+    AbortCause, Input, Saga, SagaLogRecord, SagaOutcome, SignalState,
+};
+
+use super::active::Active;
+use super::partition::{PendingLoad, SagaPartition};
+use super::requests::{Limit, check_signal, deny_suspended};
+use super::stored::Place;
+use super::wire::{Action, Answer, Caller, Denial};
+use crate::saga::Aborted;
+use crate::shard::commit::Commit;
+use crate::wire::Refusal;
+
+type Record = SagaLogRecord<Bytes>;
+
+impl SagaPartition {
+    pub(super) fn serve_suspended(
+        &mut self,
+        saga: &mut Active,
+        action: Action,
+        reply: Caller,
+    ) -> Result<(), Refusal> {
+        saga.advance(self.sagas.engine.wall_time());
+
+        let mut record = None;
+        let mut answer = Answer::Done;
+        match action {
+            Action::Signal(name, value) => match accept_signal(saga, &name, value) {
+                Ok(signaled) => record = signaled,
+                Err(denial) => answer = denial.into(),
+            },
+            Action::Cancel
+                if saga.machine.is_irreversible()
+                    || saga.machine.outcome() == Some(SagaOutcome::Completed) =>
+            {
+                answer = Answer::Nothing;
+            }
+            Action::Cancel if saga.aborted == Some(Aborted::Cancelled) => {}
+            Action::Cancel => {
+                saga.handle(Input::Cancel);
+                record = Some(Record::AbortRequested(AbortCause::Cancelled));
+            }
+            Action::ForceFinish(outcome) => record = Some(Record::Finished(outcome)),
+            Action::Wake(timer) if saga.place != Place::Waiting(timer) => {}
+            Action::Wake(_) if self.has_room_for_suspended() => self.store(saga, None)?,
+            action => {
+                let reason = saga.status().suspended.unwrap_or_default();
+                answer = deny_suspended(&saga.id, &reason, &action);
+            }
+        }
+
+        if record.is_some() {
+            saga.cause = reply.cause;
+            self.store(saga, record)?;
+        }
+        saga.answers.push((reply, answer));
+        Ok(())
+    }
+
+    fn has_room_for_suspended(&self) -> bool {
+        self.suspended < self.share_of(Limit::Existing)
+    }
+
+    /// Adds `record` to the log, and lists the saga so that the next owner resumes it at once.
+    fn store(&mut self, saga: &mut Active, record: Option<Record>) -> Result<(), Refusal> {
+        let Some(suspension) = &mut saga.suspension else {
+            return Ok(());
+        };
+
+        suspension.records.extend(record.clone());
+        suspension.needs_reload |= matches!(record, Some(Record::AbortRequested(_)));
+
+        let was_running = matches!(saga.place, Place::Running(_));
+        let place = if let Some(Record::Finished(outcome)) = record {
+            let plan = Arc::clone(&saga.definition.plan);
+            saga.machine = Saga::open(saga.now, plan, suspension.records.drain(..));
+            saga.suspension = None;
+            if was_running {
+                self.suspended -= 1;
+            }
+            self.on_finished(saga, outcome);
+            Place::Finished
+        } else if was_running {
+            saga.place
+        } else if self.has_room_for_suspended() {
+            self.report_suspended(&saga.id, &suspension.reason);
+            self.running_place(saga.place)
+        } else {
+            // Without room in memory, a timer that is due has the same effect.
+            Place::Waiting(self.position(self.sagas.engine.wall_time().max(1)))
+        };
+
+        let records = Vec::from_iter(record);
+        self.commit(saga, Commit::default(), records, place, None)
+    }
+
+    /// Counts and logs a saga that should run, and so stays in memory.
+    pub(super) fn report_suspended(&mut self, id: &Arc<str>, reason: &str) {
+        if let Some(suppressed) = self.sagas.engine.admit_warning("suspended") {
+            let error = Denial::Suspended(reason.to_owned()).into_error(id);
+            tracing::error!(suppressed, "{error}");
+        }
+
+        self.gauges().stuck.lock().insert(Arc::clone(id));
+        self.suspended += 1;
+    }
+
+    /// Answers the requests for `saga` once they are durable. Returns it if it stays in memory.
+    pub(super) fn settle_suspended(&mut self, mut saga: Box<Active>) -> Option<Box<Active>> {
+        if saga.unwritten > 0 {
+            return Some(saga);
+        }
+
+        for (reply, answer) in saga.answers.drain(..) {
+            reply.send(Ok(answer));
+        }
+
+        if !matches!(saga.place, Place::Running(_)) {
+            self.slots.remove(&saga.id);
+            return None;
+        }
+
+        let suspension = saga.suspension.as_ref();
+        if suspension.is_some_and(|suspension| suspension.needs_reload) {
+            self.gauges().stuck.lock().remove(&saga.id);
+            self.suspended -= 1;
+            self.load(saga.id, PendingLoad::of_running());
+            return None;
+        }
+
+        Some(saga)
+    }
+}
+
+/// Returns the record of a signal, unless that is a repeat.
+fn accept_signal(saga: &mut Active, name: &str, value: Bytes) -> Result<Option<Record>, Denial> {
+    let state_of = |step| saga.machine.signal(step);
+    let step = check_signal(&saga.definition, name, &value, state_of)?;
+
+    let is_new = saga.machine.signal(step) == SignalState::Open;
+    saga.handle(Input::Signal(step, value.clone()));
+    Ok(is_new.then_some(Record::Signaled(step, value)))
+}

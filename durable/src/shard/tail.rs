@@ -1,0 +1,168 @@
+//! [`Tail`]: the entries of the feed, the replies and the expiries that have no record yet.
+//!
+//! # Design
+//!
+//! A write rarely has two commands of one shard, so a record for each of these would double or
+//! triple the cost of a command. They are instead appended to the tail of the shard, which a store
+//! does once for all shards of a call. The owner has a copy, so only its successor reads it.
+//!
+//! A *checkpoint* turns a tail into one row of the feed and one entry of the queue. By then, nearly
+//! all of its replies are no longer needed, and are dropped.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::commit::Commit;
+use crate::store::records::{
+    CallId, FeedEntry, Position, Queued, ShardKey, TailEntry, encode, encode_into, feed_row,
+};
+
+/// The size at which a tail gets a checkpoint. Its row of the feed then has about 50 entries, and
+/// is too small for PostgreSQL to compress.
+const MAX_SIZE: usize = 3 << 10;
+
+/// The time after which a reply or an expiry causes a checkpoint, so that none stays forever.
+pub(crate) const MAX_TAIL_AGE: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+pub(crate) struct Tail {
+    /// Valid entries, including those that are not durable yet.
+    bytes: Vec<u8>,
+    /// The host's uptime at the first reply or expiry.
+    since: Option<Duration>,
+    /// The number of the record that its replies get if they outlast it.
+    number: u64,
+    last_number: u64,
+    /// The number of remembered calls in each record of replies.
+    records: BTreeMap<u64, usize>,
+}
+
+/// Returns the entries of the feed in `tail`, which begin at `offset`, each with its offset.
+pub(crate) fn feed_entries(
+    tail: &[u8],
+    mut offset: u64,
+) -> impl Iterator<Item = (u64, FeedEntry<'_>)> {
+    TailEntry::decode_all(tail).filter_map(move |entry| {
+        let Ok(TailEntry::Feed(entry)) = entry else {
+            return None;
+        };
+
+        let start = offset;
+        offset += entry.len();
+        Some((start, entry))
+    })
+}
+
+impl Tail {
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    pub(super) const fn number(&self) -> u64 {
+        self.number
+    }
+
+    pub(super) fn append(&mut self, entries: &[u8], now: Duration) {
+        self.bytes.extend_from_slice(entries);
+
+        let is_timed = |entry| !matches!(entry, Ok(TailEntry::Feed(_)));
+        if self.since.is_none() && TailEntry::decode_all(entries).any(is_timed) {
+            self.since = Some(now);
+        }
+    }
+
+    /// Returns whether it must get a checkpoint, for that to fit into a write of `max_write_size`.
+    pub(super) fn is_full(&self, max_write_size: usize) -> bool {
+        self.bytes.len() >= MAX_SIZE.min(max_write_size / 8)
+    }
+
+    /// Returns the uptime at which it must get a checkpoint.
+    pub(super) fn deadline(&self) -> Option<Duration> {
+        Some(self.since? + MAX_TAIL_AGE)
+    }
+
+    /// Notes a stored record with the replies to `calls`. It must precede all other changes.
+    pub(super) fn load_record(&mut self, number: u64, calls: usize) {
+        self.records.insert(number, calls);
+        self.last_number = self.last_number.max(number + 1);
+        self.number = self.last_number;
+    }
+
+    /// Returns the number for a new record with one reply.
+    pub(super) fn add_record(&mut self) -> u64 {
+        self.last_number += 1;
+        self.records.insert(self.last_number, 1);
+        self.last_number
+    }
+
+    /// Notes that a reply with this `number` is not needed. Returns whether to delete its record.
+    pub(super) fn release(&mut self, number: u64) -> bool {
+        let Some(calls) = self.records.get_mut(&number) else {
+            return false;
+        };
+
+        *calls -= 1;
+        let is_unused = *calls == 0;
+        if is_unused {
+            self.records.remove(&number);
+        }
+        is_unused
+    }
+
+    /// Empties the tail, and returns the commit that stores what is still needed of it. `position`
+    /// returns a place in the queue for a due time.
+    pub(super) fn checkpoint(
+        &mut self,
+        feed_end: u64,
+        is_needed: impl Fn(CallId) -> bool,
+        position: impl FnOnce(u64) -> Position,
+    ) -> Commit {
+        let tail = std::mem::take(&mut self.bytes);
+        self.since = None;
+
+        let mut row = Vec::with_capacity(tail.len());
+        let mut replies = Vec::new();
+        let mut calls = 0;
+        let mut expiring = Vec::new();
+        let mut last_due = 0;
+
+        for entry in TailEntry::decode_all(&tail).flatten() {
+            match entry {
+                TailEntry::Feed(entry) => encode_into(&entry, &mut row),
+                TailEntry::Reply { id, .. } if is_needed(id) => {
+                    encode_into(&entry, &mut replies);
+                    calls += 1;
+                }
+                TailEntry::Reply { .. } => {}
+                TailEntry::Expiry { due, key } => {
+                    expiring.push(Bytes::copy_from_slice(key));
+                    last_due = last_due.max(due);
+                }
+            }
+        }
+
+        let mut commit = Commit::default();
+        commit.delete(ShardKey::Tail.encode());
+        if !row.is_empty() {
+            commit.insert(feed_row(feed_end), row);
+        }
+        if !expiring.is_empty() {
+            commit.enqueue(position(last_due), encode(&Queued::Expiry(expiring)));
+        }
+
+        // A few replies move to the next tail, which saves their record.
+        if replies.len() <= tail.len() / 4 {
+            commit.size += replies.len();
+            commit.appended = replies;
+        } else {
+            commit.put(ShardKey::Replies(self.number).encode(), replies);
+            self.records.insert(self.number, calls);
+            self.last_number += 1;
+            self.number = self.last_number;
+        }
+
+        commit
+    }
+}

@@ -1,0 +1,132 @@
+//! [`TimerReader`]: reads the entries of the queues in one partition when they are due.
+
+use std::sync::Arc;
+
+use futures::future::{join, join_all};
+use greenroom_protocols::host::Retry;
+use tokio::time::timeout;
+
+use super::waiting::{RETRY_DELAYS, delay_until};
+use crate::delivery::queues::UnreadSpan;
+use crate::effects::Wakeup;
+use crate::engine::DueEntries;
+use crate::handle::{OwnedShard, SharedEngine};
+use crate::shard::state::Ownership;
+use crate::store::Page;
+use crate::store::records::{Position, ShardKey};
+use crate::wire::Refusal;
+
+/// How far ahead the next timer is sought first, in milliseconds. A store looks beyond the record
+/// that it returns, and would pass all cancelled timers that follow it.
+const LOOKAHEAD: u64 = 60_000;
+
+pub(crate) struct TimerReader {
+    engine: Arc<SharedEngine>,
+    partition: usize,
+}
+
+impl TimerReader {
+    pub(crate) fn new(engine: &Arc<SharedEngine>, partition: usize) -> Self {
+        let engine = Arc::clone(engine);
+        Self { engine, partition }
+    }
+
+    pub(crate) async fn run(self) -> ! {
+        let mut retry = Retry::new(RETRY_DELAYS, &self.engine.node.system);
+        loop {
+            self.engine.node.sharding.resumed().await;
+
+            let now = self.engine.wall_time();
+            let due = self
+                .engine
+                .update(|engine| engine.poll_timers(now, self.partition));
+            if due.shards.is_empty() {
+                let woken = self.engine.woken(Wakeup::Timers(self.partition));
+                match due.wake_at {
+                    None => woken.await,
+                    Some(wake_at) => _ = timeout(delay_until(wake_at, now), woken).await,
+                }
+                continue;
+            }
+
+            let mut reads = Vec::new();
+            for (ownership, span) in due.shards {
+                reads.push(self.dispatch(ownership, span, now, due.limit));
+            }
+            if join_all(reads).await.contains(&false) {
+                retry.wait().await;
+            } else {
+                retry.reset();
+            }
+        }
+    }
+
+    /// Passes up to `limit` entries of `span` that are due at `now` to the engine. Returns whether
+    /// that has succeeded.
+    async fn dispatch(
+        &self,
+        ownership: Ownership,
+        span: UnreadSpan,
+        now: u64,
+        limit: usize,
+    ) -> bool {
+        let shard = OwnedShard::new(&self.engine, ownership);
+        let dispatched = read_due(&shard, span, now, limit).await.and_then(|due| {
+            let now = self.engine.now();
+            self.engine
+                .update(|engine| engine.on_timers_read(now, ownership, due))
+        });
+        let Err(refusal) = dispatched else {
+            return true;
+        };
+
+        if let Refusal::Failed(error) = refusal
+            && let Some(suppressed) = self.engine.admit_warning("timers")
+        {
+            tracing::error!(
+                entity_type = &**self.engine.name(),
+                shard = ownership.shard,
+                error,
+                suppressed,
+                "cannot read timers; retrying"
+            );
+        }
+
+        self.engine
+            .update(|engine| engine.on_timers_failed(ownership, span));
+        false
+    }
+}
+
+async fn read_due(
+    shard: &OwnedShard,
+    span: UnreadSpan,
+    now: u64,
+    limit: usize,
+) -> Result<DueEntries, Refusal> {
+    let keys = ShardKey::Queue(span.first).encode()..key_after(now.min(span.last_due));
+    let (due, later) = join(
+        shard.scan(keys, limit),
+        find_next(shard, now, span.last_due),
+    )
+    .await;
+    DueEntries::decode(span, &due?, &later?)
+}
+
+/// Returns a page with the first entry after `now`, if it is due by `last_due`.
+async fn find_next(shard: &OwnedShard, now: u64, last_due: u64) -> Result<Page, Refusal> {
+    let near = last_due.min(now + LOOKAHEAD);
+
+    let mut page = Page::default();
+    for (after, until) in [(now, near), (near, last_due)] {
+        if after < until && page.records.is_empty() {
+            page = shard.scan(key_after(after)..key_after(until), 1).await?;
+        }
+    }
+    Ok(page)
+}
+
+/// Returns the first key of the queue that is due after `due`.
+fn key_after(due: u64) -> Vec<u8> {
+    ShardKey::queue_from(Position::first_at(due + 1)).start
+}

@@ -1,0 +1,26 @@
+//! What `greenroom-durable` builds on, besides the public modules. Any release can change it.
+
+pub use crate::compact_encoding::{from_bytes, take_from_bytes};
+pub use crate::descriptors::{Reserve, with_descriptor};
+pub use crate::host::retry::retry_delay;
+pub use crate::journal::epoch::{cluster_id_of, token_floor};
+pub use crate::journal::offline::{OfflineStore, RESTORE_MARKER};
+pub use crate::journal::scan::{MAX_SCAN_BACKLOG, Page, Scan};
+pub use crate::journal::store::{CLUSTER_ID_INDEX, NAME_INDEX, OWNER_INDEX, OWNER_KEYSPACE};
+#[cfg(feature = "postgres")]
+pub use crate::postgres_client::pool::{Moves, pipelined, retry};
+#[cfg(feature = "postgres")]
+pub use crate::postgres_client::{Coordination, OWNERS_SCHEMA_SQL, placement};
+pub use crate::replicated_log::damage::Damage;
+pub use crate::replicated_log::dump::{
+    DumpError, JournalInfo, JournalItem, dump_journal, list_journals,
+};
+#[cfg(feature = "postgres")]
+pub use crate::replicated_log::external::conversion::ConvertedLog;
+pub use crate::replicated_log::journal::MAX_RESIDENT_BYTES;
+pub use crate::replicated_log::proxy::Query;
+pub use crate::replicated_log::recovery::StoppedReplica;
+pub use crate::replicated_log::snapshot_backup::SnapshotBackup;
+pub use crate::replicated_log::snapshot_file::SnapshotFile;
+pub use crate::replicated_log::stats::{LatencyBucket, ReplicaInfo};
+pub use crate::statistics::{Sample, Statistics, sample_value, samples};
