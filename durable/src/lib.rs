@@ -64,6 +64,9 @@ pub use client::repair::{EntityInfo, TimerInfo};
 pub use client::subscription::{Subscription, Update};
 pub use client::tasks::TaskInfo;
 pub use config::{DurableConfig, DurableConfigExt};
+pub use entity::context::starts::{NewTask, Question, Started, Then};
+#[doc(hidden)]
+pub use entity::context::starts::{ReplyOf, Yields};
 pub use entity::context::{EntityContext, Outgoing};
 pub use entity::definition::{CommandTarget, DurableEntity, NoEvents};
 #[doc(hidden)]
@@ -72,9 +75,6 @@ pub use entity::definition::{
 };
 #[doc(hidden)]
 pub use entity::reply_types::{ReplyType, ReplyTypes, SkipReplyType};
-pub use entity::starts::{NewTask, Question, Started, Then};
-#[doc(hidden)]
-pub use entity::starts::{ReplyOf, Yields};
 pub use error::CommandError;
 #[doc(inline)]
 pub use greenroom_macros::entity;

@@ -11,16 +11,16 @@ pub use crate::journal::store::{CLUSTER_ID_INDEX, NAME_INDEX, OWNER_INDEX, OWNER
 pub use crate::postgres_client::pool::{Moves, pipelined, retry};
 #[cfg(feature = "postgres")]
 pub use crate::postgres_client::{Coordination, OWNERS_SCHEMA_SQL, placement};
-pub use crate::replicated_log::damage::Damage;
-pub use crate::replicated_log::dump::{
-    DumpError, JournalInfo, JournalItem, dump_journal, list_journals,
-};
 #[cfg(feature = "postgres")]
 pub use crate::replicated_log::external::conversion::ConvertedLog;
-pub use crate::replicated_log::journal::MAX_RESIDENT_BYTES;
+pub use crate::replicated_log::offline::dump::{
+    DumpError, JournalInfo, JournalItem, dump_journal, list_journals,
+};
+pub use crate::replicated_log::offline::recovery::StoppedReplica;
 pub use crate::replicated_log::proxy::Query;
-pub use crate::replicated_log::recovery::StoppedReplica;
-pub use crate::replicated_log::snapshot_backup::SnapshotBackup;
-pub use crate::replicated_log::snapshot_file::SnapshotFile;
-pub use crate::replicated_log::stats::{LatencyBucket, ReplicaInfo};
+pub use crate::replicated_log::raft::journal::MAX_RESIDENT_BYTES;
+pub use crate::replicated_log::raft::stats::{LatencyBucket, ReplicaInfo};
+pub use crate::replicated_log::snapshot::backup::SnapshotBackup;
+pub use crate::replicated_log::snapshot::damage::Damage;
+pub use crate::replicated_log::snapshot::file::SnapshotFile;
 pub use crate::statistics::{Sample, Statistics, sample_value, samples};

@@ -14,7 +14,7 @@ use greenroom::saga::Sagas;
 use greenroom::two_phase::{Transaction, TransactionalTable};
 use greenroom_cluster::{Cluster, ClusterExt};
 
-use crate::transactions::Deposit;
+use crate::components::transactions::Deposit;
 
 struct Counter;
 

@@ -18,8 +18,8 @@ use smol_str::SmolStr;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::activation::Activation;
+use super::activation::request_filter::RequestFilter;
 use super::idle::IdleState;
-use super::request_filter::RequestFilter;
 use crate::handle::SharedEngine;
 use crate::memory::{Evict, MemoryBudget};
 use crate::shard::state::Ownership;

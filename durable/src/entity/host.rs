@@ -8,11 +8,11 @@ use futures::future::BoxFuture;
 use greenroom::trace::Tracer;
 use greenroom::{Failure, SpawnError};
 
+use super::activation::request_filter::FilterUsage;
 use super::actor::EntityActor;
 use super::cache::StateCache;
 use super::definition::DurableEntity;
 use super::instance::{EntityType, Factory, IsRepeat, erase};
-use super::request_filter::FilterUsage;
 use crate::attempt::TaskKind;
 use crate::capability::Capability;
 use crate::config::DurableConfig;

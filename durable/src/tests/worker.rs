@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::attempt::{AttemptFuture, StepError, Task, TaskKind, TaskOutcome};
 use crate::entity::context::EntityContext;
+use crate::entity::context::starts::{NewTask, Then};
 use crate::entity::definition::{DurableEntity, EncodedOutcome, Output};
-use crate::entity::starts::{NewTask, Then};
 
 pub(super) const MAX_ATTEMPTS: u32 = 3;
 pub(super) const BACKOFF: Duration = Duration::from_millis(150);

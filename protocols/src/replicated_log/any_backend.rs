@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use super::any_state::{AnyRead, AnyValue};
 use super::error::ProposeError;
-use super::leader_lease::{LeaderInfo, LeaderLease};
+use super::leader::lease::{LeaderInfo, LeaderLease};
 
 /// How often a backend that cannot report its changes is assumed to have changed.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);

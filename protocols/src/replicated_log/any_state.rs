@@ -14,8 +14,8 @@ use bytes::Bytes;
 use greenroom::codec::CodecError;
 
 use super::error::ProposeError;
-use super::snapshot_file::SnapshotFile;
-use super::snapshot_format::{SnapshotReader, SnapshotWriter};
+use super::snapshot::file::SnapshotFile;
+use super::snapshot::format::{SnapshotReader, SnapshotWriter};
 use super::state_machine::{
     StateMachine, apply_command, decode_command, decode_response, encode_response, read_state,
 };
@@ -30,7 +30,7 @@ pub(super) type AnyRead = Box<dyn FnOnce(&dyn AnyState) + Send>;
 type ReadStateFn = fn(&mut SnapshotReader<'_>, u64) -> Result<Box<dyn AnyState>, CodecError>;
 
 /// The methods of a [`StateMachine`].
-pub(super) trait AnyState: Any + Send {
+pub(crate) trait AnyState: Any + Send {
     /// Decodes and applies a committed command, and returns its response if it `is_awaited`. After
     /// an error, the state must not be used.
     fn apply(&mut self, record: &[u8], is_awaited: bool) -> Result<Option<AnyValue>, CodecError>;
@@ -81,7 +81,7 @@ impl<A: StateMachine> AnyState for A {
 
 /// The functions of a [`StateMachine`] that need no instance.
 #[derive(Clone, Copy)]
-pub(super) struct StateType {
+pub(crate) struct StateType {
     pub(super) create: fn(&Path) -> Box<dyn AnyState>,
     pub(super) read: ReadStateFn,
     /// Fails if the command does not decode.

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use greenroom_protocols_core::raft::Configuration;
 use greenroom_support::golden::{cbor, check, postcard};
 
-use super::heartbeats::Batch;
-use super::proxy_server::{Request, Response};
-use super::rpc::{BootstrapState, ReplicaRpc};
-use super::singleton::Announcement;
+use super::leader::singleton::Announcement;
+use super::proxy::server::{Request, Response};
+use super::raft::heartbeats::Batch;
+use super::raft::rpc::{BootstrapState, ReplicaRpc};
 use super::{KvActorMsg, ProposeError, SessionResponse, VersionConflict, Versioned};
 
 #[test]

@@ -12,7 +12,7 @@ use thiserror::Error;
 use super::error::ProposeError;
 use super::handle::ReplicatedLog;
 use super::sessions::{SessionRequest, SessionResponse, Sessions};
-use super::snapshot_format::{SnapshotReader, SnapshotWriter};
+use super::snapshot::format::{SnapshotReader, SnapshotWriter};
 use super::state_machine::StateMachine;
 
 /// A [`StateMachine`] that implements a versioned key-value store with compare-and-swap.

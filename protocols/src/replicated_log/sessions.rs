@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::error::ProposeError;
 use super::handle::ReplicatedLog;
 use super::idle_tracker::{IDLE_TIMEOUT, IdleTracker};
-use super::snapshot_format::{SnapshotReader, SnapshotWriter};
+use super::snapshot::format::{SnapshotReader, SnapshotWriter};
 use super::state_machine::StateMachine;
 use crate::statistics::{Sample, samples};
 

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::any_backend::{AnyBackend, POLL_INTERVAL};
 use super::any_state::{AnyRead, AnyValue};
 use super::error::ProposeError;
-use super::leader_lease::{LeaderInfo, LeaderLease};
+use super::leader::lease::{LeaderInfo, LeaderLease};
 
 /// Behaves like a replica without a leader until the start has ended, and then like its result.
 pub(super) struct StartingLog {

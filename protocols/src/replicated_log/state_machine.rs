@@ -10,8 +10,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::error::ProposeError;
-use super::snapshot_file::SnapshotFile;
-use super::snapshot_format::{SnapshotReader, SnapshotWriter};
+use super::snapshot::file::SnapshotFile;
+use super::snapshot::format::{SnapshotReader, SnapshotWriter};
 use crate::statistics::Sample;
 
 /// A replicated state machine: state, and the commands that change it. Every replica applies the

@@ -14,8 +14,8 @@ use crate::attempt::{
     AttemptFuture, MAX_UNCONFIRMED_REFUSALS, StepError, Task, TaskError, TaskKind, TaskOutcome,
 };
 use crate::entity::context::EntityContext;
+use crate::entity::context::starts::{NewTask, Then};
 use crate::entity::definition::{CommandTarget, DurableEntity, EncodedOutcome, NoEvents, Output};
-use crate::entity::starts::{NewTask, Then};
 use crate::runtime::EntityRuntime;
 use crate::saga::input::AnyInput;
 use crate::saga::{AnyDefinition, SagaError, StepContext, StepWrites};

@@ -17,7 +17,7 @@ use super::store::LogStore;
 use crate::membership::MemberId;
 use crate::replicated_log::any_backend::AnyBackend;
 use crate::replicated_log::any_state::{AnyRead, AnyValue, StateType};
-use crate::replicated_log::resignation::resign_on_shutdown;
+use crate::replicated_log::leader::resignation::resign_on_shutdown;
 use crate::replicated_log::{
     LeaderInfo, LeaderLease, MemberKind, NodeName, ProposeError, ReplicatedLog, StateMachine,
 };

@@ -12,7 +12,7 @@ use super::replica::{Applied, Entry, Snapshot, encode};
 use super::statements::Parameter;
 use super::store::Position;
 use crate::journal::OfflineStore;
-use crate::replicated_log::recovery::{StoppedReplica, is_recovery_term};
+use crate::replicated_log::offline::recovery::{StoppedReplica, is_recovery_term};
 
 /// The index of the snapshot. A replica loads one only if the log lacks an entry, and then reads
 /// the entry at that index again. So entry 1 is missing, and entry 2 is empty.

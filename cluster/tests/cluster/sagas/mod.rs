@@ -1,0 +1,5 @@
+//! Sagas on a cluster.
+
+mod choreography;
+mod takeover;
+mod waits;

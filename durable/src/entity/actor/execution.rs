@@ -1,0 +1,173 @@
+//! How an [`EntityActor`] runs a handler and commits its changes.
+
+use std::sync::Arc;
+
+use super::EntityActor;
+use crate::engine::BacklogLimit;
+use crate::entity::activation::Activation;
+use crate::entity::activation::handler::Origin;
+use crate::entity::context::HostLink;
+use crate::entity::definition::Output;
+use crate::shard::commit::Commit;
+use crate::shard::state::AwaitedWrite;
+use crate::store::records::Body;
+use crate::wire::Refusal;
+
+/// Below the limit of a remote message, so that a call works alike from every node.
+const MAX_REPLY_SIZE: usize = 4_000_000;
+
+impl EntityActor {
+    /// Runs a handler and commits its changes. `finish` adds to the commit, or prevents it. If the
+    /// reply is an `Err`, the commit has nothing else.
+    pub(super) async fn execute(
+        &mut self,
+        command: &[u8],
+        origin: Origin<'_>,
+        finish: impl FnOnce(&Self, &mut Commit, &Output) -> Result<(), Refusal>,
+    ) -> Result<Output, Refusal> {
+        let mut activation = self.take_activation().await?;
+        if let Origin::Message { body, own_work, .. } = origin
+            && own_work.is_some_and(|id| activation.marks.has_outlived(id))
+        {
+            self.activation = Some(activation);
+            return self.skip(body, finish);
+        }
+
+        let link = HostLink {
+            host: Arc::clone(&self.host),
+            ownership: self.shard.ownership,
+            last_write: self.last_write,
+        };
+        let span = origin.span(&self.host, &self.key);
+        let result = activation.run(link, command, origin, &span).await;
+
+        let scope = activation.instance.scope();
+        let has_task_changes = scope.changes.get_mut().task_changes.is_some();
+        if has_task_changes && !scope.pending_tasks.is_empty() {
+            Box::pin(scope.read_cancelled(&self.shard, &self.key)).await?;
+        }
+
+        let _entered = span.enter();
+        if let Some(cause) = self.host.tracer().current() {
+            scope.changes.get_mut().set_cause(cause);
+        }
+        if let Err(refusal) = &result {
+            self.log_failure("the handler of an entity failed", refusal);
+        }
+
+        let is_rejected = result
+            .as_ref()
+            .is_ok_and(|output| output.rejection.is_some());
+        let result = match result {
+            Ok(output) if output.reply.len() > MAX_REPLY_SIZE => {
+                Err(Refusal::failed(format_args!(
+                    "the reply takes {} bytes, but the limit is {MAX_REPLY_SIZE}; send less",
+                    output.reply.len()
+                )))
+            }
+            Ok(output) => {
+                let finish = |this: &Self, commit: &mut Commit| finish(this, commit, &output);
+                let committed = match output.rejection {
+                    None => self.commit(&mut activation, origin, finish),
+                    Some(_) => self.commit_records(finish),
+                };
+                committed.map(|()| output)
+            }
+            Err(refusal) => Err(refusal),
+        };
+        self.host
+            .log_execution(&self.key, command, origin, is_rejected, &result);
+
+        let is_valid = activation.discard_changes();
+        if is_valid {
+            self.activation = Some(activation);
+        }
+        result
+    }
+
+    /// Consumes a message or an outcome without its handler, which would bring the entity back.
+    fn skip(
+        &mut self,
+        body: &Body,
+        finish: impl FnOnce(&Self, &mut Commit, &Output) -> Result<(), Refusal>,
+    ) -> Result<Output, Refusal> {
+        let output = Output {
+            reply: Vec::new(),
+            rejection: None,
+        };
+        self.commit_records(|this, commit| finish(this, commit, &output))?;
+
+        self.host.log_outlived(&self.key, body);
+        Ok(output)
+    }
+
+    /// Commits the changes in the scope of `activation`, and answers the polls that wait for them.
+    /// `finish` adds to the commit, or prevents it.
+    pub(super) fn commit(
+        &mut self,
+        activation: &mut Activation,
+        origin: Origin<'_>,
+        finish: impl FnOnce(&Self, &mut Commit) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        let host = &self.host;
+        let mut commit = Commit::default();
+        let mut prepared = activation.prepare(host, &self.shard, &self.key, origin, &mut commit)?;
+        finish(self, &mut commit)?;
+
+        if commit.size > 0 {
+            host.engine.settings.check_size(&commit)?;
+            let snapshot = activation.add_snapshot(host, &self.key, &mut prepared, &mut commit);
+
+            let limit = match origin {
+                Origin::Message { .. } => BacklogLimit::Doubled,
+                Origin::Call { .. } | Origin::Step { .. } | Origin::Timer { .. } => {
+                    BacklogLimit::Normal
+                }
+            };
+            let committed = self.shard.commit(commit, limit)?;
+            self.last_write = AwaitedWrite::Sequence(committed.sequence);
+            self.feed_end = Some(committed.feed_end);
+
+            for part in snapshot {
+                self.last_write = AwaitedWrite::Sequence(self.shard.add_to_write(part)?);
+            }
+        }
+
+        for (follower, updates) in activation.finish(prepared) {
+            self.respond(follower, Ok(updates));
+        }
+        Ok(())
+    }
+
+    /// Commits the records that `add` adds, which are not part of the entity's state.
+    pub(super) fn commit_records(
+        &mut self,
+        add: impl FnOnce(&Self, &mut Commit) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        let mut commit = Commit::default();
+        add(self, &mut commit)?;
+        if commit.size == 0 {
+            return Ok(());
+        }
+
+        self.host.engine.settings.check_size(&commit)?;
+
+        let sequence = if commit.messages.is_empty() {
+            self.shard.add_to_write(commit)?
+        } else {
+            self.shard.commit(commit, BacklogLimit::Doubled)?.sequence
+        };
+        self.last_write = AwaitedWrite::Sequence(sequence);
+        Ok(())
+    }
+}
+
+/// Turns an `Err` that no caller would see into a failure, so that its command is retried.
+pub(super) fn accept(output: &Output) -> Result<(), Refusal> {
+    match &output.rejection {
+        Some(error) => Err(Refusal::failed(format_args!(
+            "the handler returned an error: {error}"
+        ))),
+        None => Ok(()),
+    }
+}

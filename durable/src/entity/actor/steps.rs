@@ -1,0 +1,120 @@
+//! How an [`EntityActor`] executes, resolves and compensates the step of a saga.
+
+use super::EntityActor;
+use super::execution::accept;
+use crate::engine::Counter;
+use crate::entity::activation::handler::Origin;
+use crate::entity::definition::Output;
+use crate::shard::commit::Commit;
+use crate::store::records::{Address, EntityKeys, Inbox, KeySeed, StepOutcome, encode};
+use crate::wire::{Refusal, StepAction, StepId};
+use crate::workers::inbox::{SenderId, is_obsolete, read_inbox};
+
+/// The saga gets stuck with this error, instead of claiming that nothing remains of it.
+const CANNOT_UNDO: &str = "the entity was deleted after it had started the saga, so its step \
+    cannot be undone; settle that by hand, and run `greenroom sagas force-finish`";
+
+impl EntityActor {
+    /// Returns the outcome that `step` has after `action`.
+    pub(super) async fn on_step(
+        &mut self,
+        step: &StepId,
+        action: StepAction,
+        command: &[u8],
+    ) -> Result<StepOutcome, Refusal> {
+        let entity_type = &*step.sender_type;
+        let sender_key = &*step.sender;
+        let key = EntityKeys(&self.key).step(entity_type, sender_key, step.saga, step.index);
+        let record = |outcome| Inbox::Step {
+            saga: step.saga,
+            since: step.started_at,
+            outcome,
+        };
+
+        let mut stored = match read_inbox(&self.shard, key.clone()).await? {
+            Some(Inbox::Step { outcome, .. }) => Some(outcome),
+            _ => None,
+        };
+
+        let sender = SenderId::new(entity_type, sender_key);
+        let is_new = stored.is_none();
+        let cancelled = record(StepOutcome::Cancelled);
+        if is_new && is_obsolete(&self.shard, sender, &cancelled).await? {
+            stored = Some(StepOutcome::Cancelled);
+        }
+
+        let put = |this: &Self, commit: &mut Commit, record: &Inbox| {
+            if is_new {
+                this.shard
+                    .context()
+                    .schedule_cleanup(commit, &this.key, &key);
+            }
+            commit.put(key.clone(), encode(record));
+            Ok(())
+        };
+        let outcome_of = |output: &Output| match (action, &output.rejection) {
+            (StepAction::Execute, Some(reason)) => Ok(StepOutcome::Refused(reason.clone())),
+            (StepAction::Compensate, _) => accept(output).map(|()| StepOutcome::Cancelled),
+            _ => accept(output).map(|()| StepOutcome::Done(output.reply.clone().into())),
+        };
+
+        let outcome = match (stored, action) {
+            // The record keeps a delayed attempt of the step from running.
+            (None, StepAction::Resolve | StepAction::Compensate) => {
+                self.commit_records(|this, commit| put(this, commit, &cancelled))?;
+                StepOutcome::Cancelled
+            }
+            (None, _) | (Some(StepOutcome::Done(_)), StepAction::Compensate) => {
+                if self.has_outlived(step).await? {
+                    if action == StepAction::Compensate {
+                        return Err(Refusal::failed(CANNOT_UNDO));
+                    }
+
+                    let skipped = record(StepOutcome::Skipped);
+                    self.commit_records(|this, commit| put(this, commit, &skipped))?;
+                    return Ok(StepOutcome::Skipped);
+                }
+
+                let finish = |this: &Self, commit: &mut Commit, output: &Output| {
+                    // A saga that has begun must be able to finish, or to compensate.
+                    commit.needs_space = false;
+                    put(this, commit, &record(outcome_of(output)?))
+                };
+                let seed = seed_of(step, action);
+                let origin = Origin::Step { seed };
+                let output = self.execute(command, origin, finish).await?;
+                return outcome_of(&output);
+            }
+            (Some(outcome), _) => {
+                self.host
+                    .engine
+                    .update(|engine| engine.count(Counter::Duplicate));
+                outcome
+            }
+        };
+
+        self.host.log_skipped_step(&self.key, command, &outcome);
+        Ok(outcome)
+    }
+
+    /// Returns whether this entity has started the saga of `step`, and has been deleted since.
+    async fn has_outlived(&mut self, step: &StepId) -> Result<bool, Refusal> {
+        let this = Address::entity(self.host.name(), &self.key);
+        let Some(start) = step.start.as_ref().filter(|start| start.sender == this) else {
+            return Ok(false);
+        };
+
+        let activation = self.take_activation().await?;
+        let marks = self.activation.insert(activation).marks;
+        Ok(marks.has_outlived(start.id))
+    }
+}
+
+fn seed_of(step: &StepId, action: StepAction) -> KeySeed {
+    let number = (&step.sender_type, &step.sender, step.saga, step.started_at);
+    let saga = match &step.start {
+        Some(start) => start.seed.hash,
+        None => KeySeed::new(&number, step.started_at).hash,
+    };
+    KeySeed::new(&("step", saga, step.index, action), step.earliest)
+}

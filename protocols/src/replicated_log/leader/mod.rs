@@ -1,0 +1,6 @@
+//! The leadership of a log, and what runs only on the leader.
+
+pub(super) mod lease;
+pub(super) mod resignation;
+pub(super) mod singleton;
+pub(super) mod tasks;
