@@ -19,7 +19,7 @@ pub(crate) fn check_calls(source: &Source) -> Vec<String> {
     }
 
     // It tests the build in which the seed controls tokio's RNG.
-    if source.path == "cluster/tests/application/seeded_tokio.rs" {
+    if source.path == "tests/cluster/application/seeded_tokio.rs" {
         return Vec::new();
     }
 

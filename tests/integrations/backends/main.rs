@@ -26,7 +26,7 @@ mod lost_writes;
 #[cfg(target_os = "linux")]
 mod manifest;
 #[allow(dead_code, reason = "shared with another test target")]
-#[path = "../../../cluster/tests/cluster/orders.rs"]
+#[path = "../../cluster/cluster/orders.rs"]
 mod orders;
 #[cfg(unix)]
 mod postgres;
@@ -36,7 +36,7 @@ mod postgres_alone;
 mod projections;
 mod settings;
 #[allow(dead_code, reason = "shared with another test target")]
-#[path = "../../../cluster/tests/cluster/shop.rs"]
+#[path = "../../cluster/cluster/shop.rs"]
 mod shop;
 #[cfg(unix)]
 mod takeover;

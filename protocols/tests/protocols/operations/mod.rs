@@ -3,6 +3,4 @@
 mod addresses;
 #[cfg(unix)]
 mod certificates;
-mod logs;
-mod metrics;
 mod warnings;

@@ -1,5 +1,5 @@
 //! Cluster sharding on nodes that have failed. The other tests of sharding use `Cluster`.
 
 mod coordinator_start;
-pub(crate) mod idle;
+mod idle;
 mod storage_failure;

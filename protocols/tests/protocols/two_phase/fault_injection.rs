@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use greenroom::System;
 use greenroom::testkit::{self, for_seeds, run_cluster};
-use greenroom_durable::inspect::Inspector;
 use greenroom_protocols::journal::{
     JournalStore, MemoryDisk, MemoryStorage, RecordKey, Storage, StorageError, WriteOp,
 };
@@ -179,64 +178,6 @@ fn transfer_is_atomic_when_the_process_crashes_at_any_write() {
     assert!(crashes >= 8, "only {crashes} crash points were tested");
 }
 
-#[test]
-fn participant_reports_in_doubt_until_the_coordinator_returns() {
-    let in_doubt_runs = Cell::new(0);
-    for_seeds(0..20, |seed| {
-        run_cluster(1, async |cluster| {
-            let bank = Bank::start(cluster).await;
-            bank.deposit(&NORTH, "ann", 100).await;
-            bank.deposit(&SOUTH, "bob", 100).await;
-
-            let transfer = bank.transfer("ann", "bob", 30);
-            let result = timeout(Duration::from_millis(seed), transfer).await;
-            cluster.kill("bank");
-            sleep(Duration::from_secs(20)).await;
-
-            let north = bank.participant("north");
-            let in_doubt = north.in_doubt().await.expect("the participant is running");
-            let info = Inspector::default()
-                .participant("north", &north)
-                .snapshot()
-                .await;
-            assert_eq!(info.in_doubt["north"], in_doubt.len());
-
-            if let [transaction] = &in_doubt[..] {
-                assert!(result.is_err(), "{result:?}");
-                assert_eq!(
-                    (&transaction.id.coordinator[..5], &transaction.locks[..]),
-                    ("bank.", &["ann".to_owned()][..])
-                );
-                assert!(
-                    transaction.age > Duration::from_secs(19),
-                    "{:?}",
-                    transaction.age
-                );
-
-                in_doubt_runs.set(in_doubt_runs.get() + 1);
-            }
-
-            cluster.restart("bank").await;
-            for name in ["north", "south"] {
-                bank.participant(name)
-                    .wait_idle()
-                    .await
-                    .expect("the participant is running");
-            }
-
-            let sums = (
-                bank.total_balance("north").await,
-                bank.total_balance("south").await,
-            );
-            assert!([(100, 100), (70, 130)].contains(&sums), "{sums:?}");
-        });
-    });
-    assert!(
-        in_doubt_runs.get() > 2,
-        "only {} runs left a transaction in doubt",
-        in_doubt_runs.get()
-    );
-}
 
 #[test]
 fn contending_transactions_commit_or_report_lock_conflict() {

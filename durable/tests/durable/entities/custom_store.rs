@@ -22,7 +22,7 @@ use tokio::time::sleep;
 use tracing::Level;
 
 use super::{Sum, SumCalls as _, start_log_on, start_runtime, start_sharded_runtime};
-use crate::replicated_log::support::start_sole_node;
+use crate::replicas::start_sole_node;
 
 /// An entity store in memory.
 #[derive(Debug, Default)]

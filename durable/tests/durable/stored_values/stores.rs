@@ -25,8 +25,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use crate::durable::start_runtime;
-use crate::replicated_log::support::start_sole_node;
+use crate::entities::start_runtime;
+use crate::replicas::start_sole_node;
 
 pub(super) trait Payload:
     Serialize + DeserializeOwned + Debug + Clone + Send + Sync + 'static

@@ -22,7 +22,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use crate::durable::{start_log, start_runtime};
+use crate::entities::{start_log, start_runtime};
 
 /// A set of accounts that records the idempotency key of each change.
 #[derive(Clone, Default)]

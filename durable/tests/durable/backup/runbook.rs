@@ -12,7 +12,7 @@ use greenroom_support::wait::Wait;
 use tokio::time::{sleep, timeout};
 
 use super::online::{SECOND, name, open};
-use crate::replicated_log::support::{Command, NODES, Registers, TestReplicas};
+use crate::replicas::{Command, NODES, Registers, TestReplicas};
 
 const NEW: [&str; 3] = ["dan", "eve", "fay"];
 

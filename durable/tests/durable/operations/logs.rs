@@ -12,9 +12,9 @@ use greenroom_support::logs::{Filter, Logs};
 use tokio::time::sleep;
 use tracing::Level;
 
-use crate::durable::custom_store::CustomStore;
-use crate::durable::{Sum, start_runtime};
-use crate::replicated_log::support::{Command, NODES, Registers, TestReplicas};
+use crate::entities::custom_store::CustomStore;
+use crate::entities::{Sum, start_runtime};
+use crate::replicas::{Command, NODES, Registers, TestReplicas};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -28,8 +28,8 @@ use metrics::set_default_local_recorder;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 use tokio::time::{sleep, timeout};
 
-use crate::durable::custom_store::CustomStore;
-use crate::two_phase::bank::{Bank, NORTH, SOUTH, open_accounts};
+use crate::entities::custom_store::CustomStore;
+use crate::bank::{Bank, NORTH, SOUTH, open_accounts};
 
 const SECOND: Duration = Duration::from_secs(1);
 const SHARDS: &[(&str, &str)] = &[("group", "shards")];
@@ -179,7 +179,7 @@ async fn run_full_node(recorder: &PrometheusRecorder) -> Result<(), Box<dyn std:
         .membership(&Membership::builder(node).start(&system).await?)
         .log("shards", &log)
         .log("prices", &prices)
-        .sharding("shop", &crate::sharding::idle::host_idle(sharding).await?)
+        .sharding("shop", &crate::idle::host_idle(sharding).await?)
         .sagas("trips", &Sagas::open(&runtime, "trips", trips()).await?)
         .coordinator("teller", &coordinator)
         .participant("north", &participant);

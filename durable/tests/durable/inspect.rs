@@ -3,12 +3,13 @@
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
+use std::cell::Cell;
 
 use axum::body::to_bytes;
 use axum::extract::Request;
 use greenroom::System;
 use greenroom::remote::NodeBuilder;
-use greenroom::testkit::run_cluster;
+use greenroom::testkit::{run_cluster, for_seeds};
 use greenroom::unstable::durable::EntityRuntime;
 use greenroom_durable::inspect::{ClusterInfo, Inspector};
 use greenroom_durable::saga::{
@@ -22,7 +23,8 @@ use greenroom_resilience::{CircuitBreakerConfig, Pipeline};
 use tokio::time::{sleep, timeout};
 use tower::ServiceExt;
 
-use crate::durable::custom_store::CustomStore;
+use crate::bank::{Bank, NORTH, SOUTH};
+use crate::entities::custom_store::CustomStore;
 
 /// Long enough for every state that the test checks to be reached.
 const SETTLE_TIME: Duration = Duration::from_secs(30);
@@ -68,7 +70,7 @@ async fn start_inspected_node(system: &System, node: NodeBuilder) -> Inspector {
 
     let sharding = sharding.expect("sharding starts");
     let trips = start_stuck_saga(system, &sharding).await;
-    let sharding = crate::sharding::idle::host_idle(sharding).await;
+    let sharding = crate::idle::host_idle(sharding).await;
     let bank = Pipeline::builder("bank").circuit_breaker(CircuitBreakerConfig::failure_rate(0.5));
     Inspector::default()
         .membership(&membership.expect("membership starts"))
@@ -164,4 +166,63 @@ fn cluster_endpoint_reports_members_leaders_and_stuck_sagas() {
         assert_eq!(info.unresponsive, stopped);
         assert!(info.members.is_empty() && info.logs.is_empty() && info.sagas.is_empty());
     });
+}
+
+#[test]
+fn participant_reports_in_doubt_until_the_coordinator_returns() {
+    let in_doubt_runs = Cell::new(0);
+    for_seeds(0..20, |seed| {
+        run_cluster(1, async |cluster| {
+            let bank = Bank::start(cluster).await;
+            bank.deposit(&NORTH, "ann", 100).await;
+            bank.deposit(&SOUTH, "bob", 100).await;
+
+            let transfer = bank.transfer("ann", "bob", 30);
+            let result = timeout(Duration::from_millis(seed), transfer).await;
+            cluster.kill("bank");
+            sleep(Duration::from_secs(20)).await;
+
+            let north = bank.participant("north");
+            let in_doubt = north.in_doubt().await.expect("the participant is running");
+            let info = Inspector::default()
+                .participant("north", &north)
+                .snapshot()
+                .await;
+            assert_eq!(info.in_doubt["north"], in_doubt.len());
+
+            if let [transaction] = &in_doubt[..] {
+                assert!(result.is_err(), "{result:?}");
+                assert_eq!(
+                    (&transaction.id.coordinator[..5], &transaction.locks[..]),
+                    ("bank.", &["ann".to_owned()][..])
+                );
+                assert!(
+                    transaction.age > Duration::from_secs(19),
+                    "{:?}",
+                    transaction.age
+                );
+
+                in_doubt_runs.set(in_doubt_runs.get() + 1);
+            }
+
+            cluster.restart("bank").await;
+            for name in ["north", "south"] {
+                bank.participant(name)
+                    .wait_idle()
+                    .await
+                    .expect("the participant is running");
+            }
+
+            let sums = (
+                bank.total_balance("north").await,
+                bank.total_balance("south").await,
+            );
+            assert!([(100, 100), (70, 130)].contains(&sums), "{sums:?}");
+        });
+    });
+    assert!(
+        in_doubt_runs.get() > 2,
+        "only {} runs left a transaction in doubt",
+        in_doubt_runs.get()
+    );
 }

@@ -15,7 +15,7 @@ use greenroom_protocols::two_phase::{
 use serde::{Deserialize, Serialize};
 
 use super::online::{name, open, put};
-use crate::replicated_log::support::start_sole_node;
+use crate::replicas::start_sole_node;
 
 async fn take_backup(journals: &JournalStore) -> Vec<u8> {
     let mut bytes = Vec::new();

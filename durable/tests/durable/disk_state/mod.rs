@@ -23,7 +23,7 @@ use greenroom_protocols::replicated_log::{
 };
 use greenroom_protocols::sharding::Sharding;
 
-use crate::replicated_log::support::{NODES, TestReplicas};
+use crate::replicas::{NODES, TestReplicas};
 
 /// The size of a large record.
 const RECORD_SIZE: usize = 64 << 10;

@@ -28,7 +28,7 @@ use greenroom::unstable::sharding::Sharding;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::replicated_log::support::start_sole_node;
+use crate::replicas::start_sole_node;
 
 /// Starts the node `name` as the only voter of a log on `disk`.
 pub(crate) async fn start_log<A: StateMachine>(

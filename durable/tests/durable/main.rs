@@ -1,0 +1,19 @@
+//! Tests of the public API of `greenroom-durable`.
+
+mod backup;
+#[allow(dead_code, reason = "shared with another test target")]
+#[path = "../../../protocols/tests/protocols/two_phase/bank.rs"]
+mod bank;
+mod disk_state;
+mod entities;
+#[path = "../../../protocols/tests/protocols/fatal.rs"]
+mod fatal;
+#[path = "../../../protocols/tests/protocols/sharding/idle.rs"]
+mod idle;
+mod inspect;
+mod operations;
+#[allow(dead_code, reason = "shared with another test target")]
+#[path = "../../../protocols/tests/protocols/replicated_log/support.rs"]
+mod replicas;
+mod saga;
+mod stored_values;
