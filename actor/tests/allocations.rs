@@ -1,5 +1,8 @@
 //! Heap allocations per message, once the actor is warmed up.
 
+// The code that `#[actor]` generates refers to `::greenroom`.
+extern crate greenroom_actor as greenroom;
+
 use allocation_counter::measure;
 use greenroom::prelude::*;
 

@@ -1,5 +1,8 @@
 //! The opt-in panic hook. The hook is process-wide, so this test has its own binary.
 
+// The code that `#[actor]` generates refers to `::greenroom`.
+extern crate greenroom_actor as greenroom;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 

@@ -2,6 +2,9 @@
 
 #![cfg(target_os = "linux")]
 
+// The code that `#[actor]` generates refers to `::greenroom`.
+extern crate greenroom_actor as greenroom;
+
 use greenroom::prelude::*;
 use greenroom_support::wait::wait_until;
 

@@ -7,6 +7,8 @@
 #![cfg(target_os = "linux")]
 #![allow(clippy::print_stdout, reason = "the figures are for the reader")]
 
+extern crate greenroom_actor as greenroom;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;

@@ -1,8 +1,12 @@
-//! Compiles and runs the Rust code of the guides, as doctests.
+//! Compiles and runs the Rust code of the guides and of the API reference, as doctests.
 
 #[cfg(doctest)]
 mod actors;
 #[cfg(doctest)]
 mod others;
+#[cfg(doctest)]
+mod reference {
+    include!(concat!(env!("OUT_DIR"), "/reference.rs"));
+}
 #[cfg(doctest)]
 mod resilience;

@@ -12,23 +12,55 @@ pub(crate) struct Manifest {
     text: String,
 }
 
-/// The workspace crates that each member may depend on. No crate may depend on the last entries.
+/// The workspace crates that each member may depend on, also for its tests. The libraries are
+/// listed lowest first, each with the package of its tests, and name nothing that comes later. So a
+/// test builds only what it tests.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
-    // `greenroom-sim` is used only by tests.
+    ("greenroom-support", &[]),
+    ("greenroom-resilience", &["greenroom-support"]),
+    ("greenroom-machine", &[]),
+    ("greenroom-sim", &["greenroom-machine"]),
+    ("greenroom-macros", &[]),
+    (
+        "greenroom-actor",
+        &[
+            "greenroom-machine",
+            "greenroom-macros",
+            "greenroom-resilience",
+            "greenroom-sim",
+            "greenroom-support",
+        ],
+    ),
+    (
+        "greenroom-actor-tests",
+        &[
+            "greenroom-actor",
+            "greenroom-resilience",
+            "greenroom-sim",
+            "greenroom-support",
+        ],
+    ),
     (
         "greenroom-protocols-core",
         &["greenroom-machine", "greenroom-sim"],
     ),
     (
         "greenroom-protocols",
-        // The last three are used only by tests.
         &[
             "greenroom-actor",
             "greenroom-machine",
-            "greenroom-macros",
             "greenroom-protocols-core",
             "greenroom-resilience",
-            "greenroom",
+            "greenroom-support",
+        ],
+    ),
+    (
+        "greenroom-protocols-tests",
+        &[
+            "greenroom-actor",
+            "greenroom-machine",
+            "greenroom-protocols",
+            "greenroom-protocols-core",
             "greenroom-sim",
             "greenroom-support",
         ],
@@ -36,7 +68,6 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "greenroom-durable",
         &[
-            "greenroom",
             "greenroom-actor",
             "greenroom-machine",
             "greenroom-macros",
@@ -48,25 +79,28 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "greenroom-cluster",
-        // The last three are used only by tests.
+        "greenroom-durable-tests",
         &[
             "greenroom-actor",
             "greenroom-durable",
             "greenroom-protocols",
+            "greenroom-protocols-core",
             "greenroom-resilience",
-            "greenroom-sim",
-            "greenroom",
-            "greenroom-machine",
             "greenroom-support",
         ],
     ),
-    ("greenroom-cli", FACADE),
-    ("greenroom-machine", &[]),
-    ("greenroom-sim", &["greenroom-machine"]),
-    // `greenroom-support` is used only by tests.
-    ("greenroom-resilience", &["greenroom-support"]),
-    ("greenroom-macros", &[]),
+    (
+        "greenroom-cluster",
+        &[
+            "greenroom-actor",
+            "greenroom-durable",
+            "greenroom-machine",
+            "greenroom-protocols",
+            "greenroom-resilience",
+            "greenroom-sim",
+            "greenroom-support",
+        ],
+    ),
     (
         "greenroom",
         &[
@@ -81,29 +115,18 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "greenroom-actor",
+        "greenroom-cluster-tests",
         &[
-            // The first two are used only by tests.
             "greenroom",
-            "greenroom-support",
-            "greenroom-machine",
+            "greenroom-cluster",
+            "greenroom-durable",
+            "greenroom-protocols",
             "greenroom-resilience",
-            "greenroom-macros",
-            // Used by this crate's tests and by its test kit.
-            "greenroom-sim",
+            "greenroom-support",
         ],
     ),
+    ("greenroom-cli", FACADE),
     ("greenroom-launcher", &["greenroom"]),
-    ("greenroom-support", &[]),
-    (
-        "greenroom-actor-tests",
-        &[
-            "greenroom",
-            "greenroom-resilience",
-            "greenroom-sim",
-            "greenroom-support",
-        ],
-    ),
     ("greenroom-benches", FACADE_AND_CORE),
     ("greenroom-cluster-example", FACADE_AND_LAUNCHER),
     ("greenroom-compile-fail", &["greenroom", "greenroom-macros"]),
@@ -113,17 +136,12 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "greenroom-guides",
         &["greenroom", "greenroom-machine", "greenroom-protocols-core"],
     ),
-    ("greenroom-integration-tests", FACADE_AND_CORE),
     (
-        "greenroom-protocols-tests",
+        "greenroom-integration-tests",
         &[
             "greenroom",
-            "greenroom-durable",
-            "greenroom-machine",
             "greenroom-protocols",
             "greenroom-protocols-core",
-            "greenroom-resilience",
-            "greenroom-sim",
             "greenroom-support",
         ],
     ),
@@ -231,9 +249,7 @@ pub(crate) fn check_dependencies(manifests: &[Manifest]) -> Vec<String> {
                 violations.push(format!("sans-I/O crate `{package}` may not use `{name}`"));
             }
 
-            // A crate may depend on itself to enable features for its tests.
-            let is_allowed = allowed.contains(&name) || name == package;
-            if name.starts_with("greenroom") && !is_allowed {
+            if name.starts_with("greenroom") && !allowed.contains(&name) {
                 violations.push(format!("`{package}` may not depend on `{name}`"));
             }
         }
@@ -257,10 +273,7 @@ pub(crate) fn check_versions(manifests: &[Manifest]) -> Vec<String> {
         for (name, value) in manifest.dependencies() {
             let is_inherited = name.ends_with(".workspace") && value == "true"
                 || value.contains("workspace = true");
-
-            // Only a development dependency without a version may form a cycle.
-            let is_cycle = name == package || name == "greenroom" && value.contains("path = ");
-            if !is_inherited && !is_cycle {
+            if !is_inherited {
                 violations.push(format!(
                     "`{package}`: `{name}` must inherit its version from `[workspace.dependencies]`"
                 ));

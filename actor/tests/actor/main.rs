@@ -2,6 +2,9 @@
 //!
 //! Tests that install an allocator, a panic hook or a tracing subscriber have their own binaries.
 
+// The code that `#[actor]` generates refers to `::greenroom`.
+extern crate greenroom_actor as greenroom;
+
 mod cluster;
 mod context;
 mod delivery;

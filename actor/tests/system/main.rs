@@ -1,5 +1,8 @@
 //! System-level tests: inspection, metrics, tracing, HTTP and tower integration, and shutdown.
 
+// The code that `#[actor]` generates refers to `::greenroom`.
+extern crate greenroom_actor as greenroom;
+
 mod inspect;
 mod metrics;
 mod routes;

@@ -5,9 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use greenroom::prelude::*;
-use greenroom::remote::{Node, RemoteMessage};
+use greenroom::remote::{Node, NodeBuilderExt, RemoteMessage};
 use greenroom::supervision::RestartType;
-use greenroom::unstable::remote::NodeBuilderExt;
 use serde::{Deserialize, Serialize};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};

@@ -1,16 +1,16 @@
 //! The `/cluster` endpoint while the cluster changes.
 
+use std::cell::Cell;
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
-use std::cell::Cell;
 
 use axum::body::to_bytes;
 use axum::extract::Request;
 use greenroom::System;
 use greenroom::remote::NodeBuilder;
-use greenroom::testkit::{run_cluster, for_seeds};
-use greenroom::unstable::durable::EntityRuntime;
+use greenroom::testkit::{for_seeds, run_cluster};
+use greenroom_durable::EntityRuntime;
 use greenroom_durable::inspect::{ClusterInfo, Inspector};
 use greenroom_durable::saga::{
     SagaConfig, SagaDefinition, Sagas, SagasExt, StepConfig, StepContext, StepError,

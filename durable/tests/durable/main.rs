@@ -1,5 +1,12 @@
 //! Tests of the public API of `greenroom-durable`.
 
+// The code that `#[actor]` and `#[entity]` generate refers to `::greenroom`, which this crate
+// stands in for.
+extern crate self as greenroom;
+
+use greenroom_actor::*;
+use greenroom_durable as durable;
+
 mod backup;
 #[allow(dead_code, reason = "shared with another test target")]
 #[path = "../../../protocols/tests/protocols/two_phase/bank.rs"]

@@ -7,15 +7,15 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures::future::{join, join_all};
-use greenroom::resilience::Backoff;
 use greenroom::testkit::{self, for_seeds};
-use greenroom::unstable::durable::store::ReplicatedEntityStore;
 use greenroom::{System, codec};
 use greenroom_durable::saga::{
     Aborted, HistoryEventKind, IdempotencyTable, SagaConfig, SagaDefinition, SagaError,
     SagaOutcome, SagaSignal, Sagas, SagasExt, StepConfig, StepContext, StepError,
 };
+use greenroom_durable::store::ReplicatedEntityStore;
 use greenroom_protocols::journal::MemoryDisk;
+use greenroom_resilience::Backoff;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -1,5 +1,8 @@
 //! Integration tests of the protocols as hosted by actors.
 
+// The code that `#[actor]` generates refers to `::greenroom`.
+extern crate greenroom_actor as greenroom;
+
 mod consistency;
 mod disk;
 mod fatal;

@@ -8,10 +8,10 @@ use std::{fs, ops};
 
 use greenroom::remote::Node;
 use greenroom::testkit::MemoryNetwork;
-use greenroom::unstable::durable::store::{EntityStore, EntityStoreState, ReplicatedEntityStore};
 use greenroom::{Failure, System};
 use greenroom_durable::backup::{self, Restore};
 use greenroom_durable::inspect::{JournalItem, dump_journal};
+use greenroom_durable::store::{EntityStore, EntityStoreState, ReplicatedEntityStore};
 use greenroom_protocols::journal::{FileStorage, JournalExt, JournalStore, RecordKey};
 use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, ReplicatedLogExt};
 use greenroom_support::wait::Wait;

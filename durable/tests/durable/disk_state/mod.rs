@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use greenroom::remote::{Node, NodeBuilder};
-use greenroom::unstable::durable::EntityRuntime;
-use greenroom::unstable::durable::store::{
+use greenroom::{System, testkit};
+use greenroom_durable::EntityRuntime;
+use greenroom_durable::saga::{SagaDefinition, Sagas, SagasExt, StepContext, StepError};
+use greenroom_durable::store::{
     EntityStore, EntityStoreState, Owner, Rejection, ReplicatedEntityStore, Scan, ShardWrite,
 };
-use greenroom::{System, testkit};
-use greenroom_durable::saga::{SagaDefinition, Sagas, SagasExt, StepContext, StepError};
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage, StorageError};
 use greenroom_protocols::replicated_log::{
     MemberKind, ReplicatedLog, ReplicatedLogExt, StateMachine,

@@ -5,16 +5,16 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::durable::{DurableConfig, FeedItem, Projection};
 use greenroom::prelude::*;
-use greenroom::sharding::ShardingConfig;
 use greenroom::testkit;
-use greenroom::unstable::durable::EntityRuntime;
-use greenroom::unstable::durable::store::{
+use greenroom_durable::store::{
     EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture, run_conformance_suite,
 };
-use greenroom::unstable::journal::{MemoryDisk, StorageError};
-use greenroom::unstable::sharding::Sharding;
+use greenroom_durable::{
+    DurableConfig, EntityContext, EntityRuntime, FeedItem, Projection, entity,
+};
+use greenroom_protocols::journal::{MemoryDisk, StorageError};
+use greenroom_protocols::sharding::{Sharding, ShardingConfig};
 use greenroom_support::logs::{Filter, Logs};
 use greenroom_support::wait::eventually;
 use parking_lot::Mutex;

@@ -3,11 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::durable::{DurableConfig, FeedItem, Projection};
-use greenroom::prelude::*;
-use greenroom::saga::{SagaConfig, SagaDefinition, Sagas, StepContext};
 use greenroom::testkit;
-use greenroom::unstable::saga::SagasExt;
+use greenroom_durable::saga::{SagaConfig, SagaDefinition, Sagas, SagasExt, StepContext};
+use greenroom_durable::{DurableConfig, EntityContext, FeedItem, Projection, entity};
 use tokio::time::sleep;
 
 use super::custom_store::CustomStore;

@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use greenroom::cluster::Statistics;
-use greenroom::durable::{DurableConfig, Schedule};
 use greenroom::prelude::*;
-use greenroom::unstable::durable::EntityRuntime;
-use greenroom::unstable::durable::store::{
+use greenroom_durable::inspect::Statistics;
+use greenroom_durable::store::{
     EntityStore, Owner, Page, Rejection, ReplicatedEntityStore, Scan, ShardWrite, StoreFuture,
 };
-use greenroom::unstable::journal::{MemoryDisk, StorageError};
+use greenroom_durable::{
+    DurableConfig, DurableEntities, EntityContext, EntityRuntime, Schedule, entity,
+};
+use greenroom_protocols::journal::{MemoryDisk, StorageError};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use greenroom::durable::{CommandError, DurableConfig};
 use greenroom::testkit;
+use greenroom_durable::{CommandError, DurableConfig};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::SumCalls as _;

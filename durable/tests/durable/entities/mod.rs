@@ -12,19 +12,19 @@ mod store_calls;
 use std::sync::Arc;
 
 use greenroom::codec::{CodecError, Stored};
-use greenroom::durable::{Call, CommandError, DurableConfig, DurableEntity, EntityRef};
 use greenroom::prelude::*;
 use greenroom::remote::Node;
-use greenroom::replicated_log::ReplicatedLog;
-use greenroom::sharding::ShardingConfig;
 use greenroom::testkit;
-use greenroom::unstable::durable::EntityRuntime;
-use greenroom::unstable::durable::store::{
-    EntityStore, ReplicatedEntityStore, run_conformance_suite,
+use greenroom_durable::store::{EntityStore, ReplicatedEntityStore, run_conformance_suite};
+use greenroom_durable::{
+    Call, CommandError, DurableConfig, DurableEntity, EntityContext, EntityRef, EntityRuntime,
+    entity,
 };
-use greenroom::unstable::journal::{JournalStore, MemoryDisk, MemoryStorage};
-use greenroom::unstable::replicated_log::{MemberKind, ReplicatedLogExt};
-use greenroom::unstable::sharding::Sharding;
+use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
+use greenroom_protocols::replicated_log::{
+    MemberKind, ReplicatedLog, ReplicatedLogExt, StateMachine,
+};
+use greenroom_protocols::sharding::{Sharding, ShardingConfig};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

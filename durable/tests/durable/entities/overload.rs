@@ -4,9 +4,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use futures::future::{join, join_all, join3};
-use greenroom::Outcome;
-use greenroom::durable::{Call, CommandError, DurableConfig};
-use greenroom::testkit;
+use greenroom::{Outcome, testkit};
+use greenroom_durable::{Call, CommandError, DurableConfig};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::SumCalls as _;

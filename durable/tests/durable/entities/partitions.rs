@@ -5,13 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use greenroom::durable::{DurableConfig, FeedItem, Projection, Schedule, StepError, TaskOutcome};
 use greenroom::prelude::*;
 use greenroom::testkit;
-use greenroom::unstable::durable::store::{
+use greenroom_durable::store::{
     EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture,
 };
-use greenroom::unstable::journal::StorageError;
+use greenroom_durable::{
+    DurableConfig, EntityContext, FeedItem, Projection, Schedule, StepError, TaskOutcome, entity,
+};
+use greenroom_protocols::journal::StorageError;
 use greenroom_protocols_core::sharding::shard_of;
 use parking_lot::Mutex;
 use tokio::time::sleep;

@@ -3,13 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::durable::{CommandError, DurableConfig, Schedule};
-use greenroom::prelude::*;
-use greenroom::saga::{SagaDefinition, SagaError, Sagas, StepContext};
 use greenroom::testkit;
-use greenroom::unstable::durable::store::{EntityStore, ReplicatedEntityStore};
-use greenroom::unstable::journal::MemoryDisk;
-use greenroom::unstable::saga::SagasExt;
+use greenroom_durable::saga::{SagaDefinition, SagaError, Sagas, SagasExt, StepContext};
+use greenroom_durable::store::{EntityStore, ReplicatedEntityStore};
+use greenroom_durable::{CommandError, DurableConfig, EntityContext, Schedule, entity};
+use greenroom_protocols::journal::MemoryDisk;
 use tokio::time::sleep;
 
 use super::{start_log, start_runtime};

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
-use greenroom::durable::{DurableConfig, FeedItem, Projection, ProjectionAction, Schedule};
-use greenroom::prelude::*;
 use greenroom::testkit;
-use greenroom::unstable::durable::EntityRuntime;
-use greenroom::unstable::durable::store::{
+use greenroom_durable::store::{
     EntityStore, Owner, Page, Rejection, ReplicatedEntityStore, Scan, ShardWrite, StoreFuture,
 };
-use greenroom::unstable::journal::{MemoryDisk, StorageError};
+use greenroom_durable::{
+    DurableConfig, DurableEntities, EntityContext, EntityRuntime, FeedItem, Projection,
+    ProjectionAction, Schedule, entity,
+};
+use greenroom_protocols::journal::{MemoryDisk, StorageError};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::durable::DurableConfig;
 use greenroom::prelude::*;
 use greenroom::remote::NodeBuilder;
 use greenroom::testkit::{self, run_cluster};
+use greenroom_durable::DurableConfig;
 use greenroom_protocols::replicated_log::MemberKind;
 use greenroom_support::logs::{Filter, Logs};
 use tokio::time::sleep;

@@ -28,8 +28,8 @@ use metrics::set_default_local_recorder;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 use tokio::time::{sleep, timeout};
 
-use crate::entities::custom_store::CustomStore;
 use crate::bank::{Bank, NORTH, SOUTH, open_accounts};
+use crate::entities::custom_store::CustomStore;
 
 const SECOND: Duration = Duration::from_secs(1);
 const SHARDS: &[(&str, &str)] = &[("group", "shards")];

@@ -3,18 +3,17 @@
 mod cases;
 mod golden;
 mod remote;
-mod schema;
 mod stores;
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use greenroom::codec::{CodecError, Stored};
-use greenroom::durable::{DurableConfig, EntityContext, entity};
-use greenroom::unstable::durable::store::EntityStoreState;
 use greenroom_durable::saga::{
     Choreography, ChoreographyExt, SagaDefinition, SagaError, SagaOutcome, Sagas, SagasExt,
 };
+use greenroom_durable::store::EntityStoreState;
+use greenroom_durable::{DurableConfig, EntityContext, entity};
 use greenroom_protocols::journal::MemoryDisk;
 use greenroom_protocols::replicated_log::StateMachine;
 use serde::{Deserialize, Serialize};

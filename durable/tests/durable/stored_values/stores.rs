@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::codec::{self, CodecError, Stored};
-use greenroom::durable::{CommandTarget, DurableConfig, DurableEntity, EntityContext, Output};
-use greenroom::unstable::durable::EntityRuntime;
-use greenroom::unstable::durable::store::ReplicatedEntityStore;
 use greenroom::{ActorResult, Failure, System};
 use greenroom_durable::saga::{SagaDefinition, SagaState, Sagas, SagasExt, StepContext, StepError};
+use greenroom_durable::store::ReplicatedEntityStore;
+use greenroom_durable::{
+    CommandTarget, DurableConfig, DurableEntity, EntityContext, EntityRuntime, Output,
+};
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
 use greenroom_protocols::replicated_log::{
     MemberKind, ReplicatedLog, ReplicatedLogExt, Sessions, StateMachine,

@@ -83,12 +83,13 @@ impl SnapshotFile {
         })
     }
 
-    #[cfg(test)]
-    pub(crate) fn path(&self) -> &Path {
+    #[doc(hidden)]
+    pub fn path(&self) -> &Path {
         &self.path
     }
 
-    pub(crate) fn length(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn length(&self) -> u64 {
         self.checksums.digest.length
     }
 

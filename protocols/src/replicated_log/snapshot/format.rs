@@ -60,7 +60,8 @@ pub(crate) fn canonical_record<T: Serialize>(
 }
 
 impl<'a> SnapshotWriter<'a> {
-    pub(crate) fn new(sink: &'a mut dyn FnMut(Vec<u8>) -> Result<(), CodecError>) -> Self {
+    #[doc(hidden)]
+    pub fn new(sink: &'a mut dyn FnMut(Vec<u8>) -> Result<(), CodecError>) -> Self {
         Self {
             block: Vec::new(),
             is_canonical: false,
@@ -140,7 +141,8 @@ impl<'a> SnapshotWriter<'a> {
         Ok(())
     }
 
-    pub(crate) fn flush(&mut self) -> Result<(), CodecError> {
+    #[doc(hidden)]
+    pub fn flush(&mut self) -> Result<(), CodecError> {
         let block = take(&mut self.block);
         if !block.is_empty() {
             self.send(block)?;
@@ -151,7 +153,8 @@ impl<'a> SnapshotWriter<'a> {
 
 impl<'a> SnapshotReader<'a> {
     /// Creates a reader of the `length` bytes in `source`.
-    pub(crate) fn new(source: &'a mut dyn Read, length: u64, scratch_directory: &'a Path) -> Self {
+    #[doc(hidden)]
+    pub fn new(source: &'a mut dyn Read, length: u64, scratch_directory: &'a Path) -> Self {
         Self {
             source,
             remaining: length,

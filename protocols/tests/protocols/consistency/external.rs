@@ -7,9 +7,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use greenroom::codec::{CodecError, Stored};
 use greenroom::{System, testkit};
-use greenroom_durable::backup::token_floor;
 use greenroom_protocols::consistency::Consistency::{Causal, Eventual, Linearizable};
 use greenroom_protocols::consistency::{ConsistencyError, LogSet, SessionToken, Tracked};
+use greenroom_protocols::internal::token_floor;
 use greenroom_protocols::replicated_log::external::{
     Election, ExternalLogExt, LogStore, Page, Position, StoreError,
 };

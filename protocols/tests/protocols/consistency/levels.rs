@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use greenroom::testkit::run_cluster;
-use greenroom_durable::inspect::Statistics;
 use greenroom_protocols::consistency::Consistency::{Causal, Eventual, Linearizable, Sequential};
 use greenroom_protocols::consistency::{ConsistencyError, SessionToken};
+use greenroom_protocols::internal::Statistics;
 use greenroom_protocols::replicated_log::ProposeError;
 use tokio::time::sleep;
 

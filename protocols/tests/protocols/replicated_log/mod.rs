@@ -13,4 +13,5 @@ mod restarts;
 mod sessions_and_locks;
 mod singleton_start;
 mod snapshots;
+#[allow(dead_code, reason = "shared with other test targets")]
 pub(crate) mod support;

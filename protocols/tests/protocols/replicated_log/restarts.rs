@@ -3,9 +3,8 @@
 use futures::future::join_all;
 use greenroom::System;
 use greenroom::remote::Node;
-use greenroom::replicated_log::ReplicatedLog;
-use greenroom::unstable::journal::Journal;
-use greenroom::unstable::replicated_log::{MemberKind, ReplicatedLogExt};
+use greenroom_protocols::journal::Journal;
+use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, ReplicatedLogExt};
 
 use super::support::{Command, NODES, Registers};
 

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use futures::future::{join, join_all};
 use greenroom::testkit::{for_seeds, run_cluster};
-use greenroom_durable::inspect::Inspector;
 use greenroom_protocols::lock::{self, LockError, Locks};
 use greenroom_protocols::replicated_log::{
-    KeyValue, KvCommand, ProposeError, SessionRequest, Sessions,
+    KeyValue, KvCommand, ProposeError, SessionRequest, Sessions, StateMachine,
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -139,10 +138,8 @@ fn full_session_table_refuses_until_a_session_is_closed_or_idle() {
         };
         assert!((secs(60)..secs(130)).contains(&start_time.elapsed()));
 
-        let info = Inspector::default().log("sums", &ann).snapshot().await;
-        let samples = info.statistics["logs"]["sums"]
-            .iter()
-            .map(|sample| sample.value);
+        let samples = ann.read_local(Sessions::samples).await.unwrap();
+        let samples = samples.iter().map(|sample| sample.value);
         assert_eq!(samples.collect::<Vec<_>>(), [2, 2, refused]);
 
         // The idle session was replaced, and opens again once there is room.

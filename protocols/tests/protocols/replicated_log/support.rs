@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use greenroom::System;
 use greenroom::remote::{Node, NodeBuilder};
-use greenroom::replicated_log::{RaftConfig, ReplicatedLog, StateMachine};
 use greenroom::testkit::{MemoryNetwork, TestCluster};
-use greenroom::unstable::journal::{JournalStore, MemoryDisk, MemoryStorage, Storage};
-use greenroom::unstable::replicated_log::{MemberKind, ReplicatedLogExt};
+use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage, Storage};
+use greenroom_protocols::replicated_log::{
+    MemberKind, RaftConfig, ReplicatedLog, ReplicatedLogExt, StateMachine,
+};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 

@@ -178,7 +178,6 @@ fn transfer_is_atomic_when_the_process_crashes_at_any_write() {
     assert!(crashes >= 8, "only {crashes} crash points were tested");
 }
 
-
 #[test]
 fn contending_transactions_commit_or_report_lock_conflict() {
     testkit::run(1, async |system| {

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use greenroom::System;
-use greenroom::two_phase::ResourceManager;
-use greenroom::two_phase::{Coordinator, Participant, ParticipantKey};
+use greenroom_protocols::two_phase::{Coordinator, Participant, ParticipantKey, ResourceManager};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 

@@ -2,8 +2,7 @@
 
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, Utc};
 use greenroom::remote::RemoteMessage;
-use greenroom::testkit::Schema;
-use greenroom::unstable::testkit::SchemaExt;
+use greenroom_cluster::testkit::{Schema, SchemaExt};
 use rust_decimal::Decimal;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
