@@ -60,9 +60,9 @@ pub use failure::{ActorResult, Failure, panic};
 pub use greenroom_macros::{actor, message, signal, started, stopped, stopping, supervision};
 pub use greenroom_resilience::Outcome;
 pub use id::{ActorId, ActorPath};
-pub use inspect::{ActorInfo, Snapshot};
 #[cfg(feature = "axum")]
-pub use inspect::{AdminToken, DashboardExt};
+pub use inspect::AdminToken;
+pub use inspect::{ActorInfo, Snapshot};
 pub use keyed::{KeyedActorError, KeyedActors, SpawnKeyedActors};
 pub use lost_work::LostWork;
 pub use mailbox::{MailboxConfig, Overflow};
@@ -77,7 +77,7 @@ pub use refs::{ActorService, ServiceAsk};
 pub use runtime::{AsyncFactory, Factory, ReusableFactory, Spawn, SpawnError, ValueFactory};
 pub use shutdown_hooks::{ShutdownError, ShutdownPhase};
 pub use signal::{Signal, StopReason, Terminated};
-pub use system::{System, SystemBuilder, SystemExt};
+pub use system::{System, SystemBuilder};
 pub use tree::ActorState;
 
 /// The most commonly used items of this crate, which `greenroom::prelude` extends.

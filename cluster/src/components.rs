@@ -10,14 +10,10 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 #[cfg(feature = "testkit")]
 use greenroom::codec::reflection::MessageType;
-#[cfg(feature = "testkit")]
-use greenroom::remote::NodeExt;
 use greenroom::remote::RemoteMessage;
 use greenroom::{Actor, ActorRef, Failure, KeyedActors, SpawnKeyedActors};
 use greenroom_durable::EntityRuntime;
 use greenroom_durable::inspect::{ClusterInfo, Inspector};
-#[cfg(feature = "testkit")]
-use greenroom_durable::saga::reflection::SagaDefinitionExt;
 use greenroom_durable::saga::{
     AnySagas, Choreography, ChoreographyExt, SagaDefinition, SagaName, Sagas, SagasExt,
 };

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use greenroom::Failure;
-use greenroom_protocols::{ConfigError, ConfigErrorExt};
+use greenroom_protocols::ConfigError;
 use thiserror::Error;
 
 /// An error from starting a node or one of its components, or one that stopped the node.

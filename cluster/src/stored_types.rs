@@ -10,9 +10,7 @@ use greenroom::codec::reflection::StoredType;
 use greenroom::codec::{self, CodecError, Stored};
 use greenroom_durable::release::Retired;
 use greenroom_durable::saga::reflection::StoredDefinition;
-use greenroom_durable::{
-    DurableConfig, DurableConfigExt, DurableEntity, NoEvents, ReplyTypes, TaskKind,
-};
+use greenroom_durable::{DurableConfig, DurableEntity, NoEvents, ReplyTypes, TaskKind};
 use greenroom_protocols::replicated_log::StateMachine;
 
 /// Applies the records of events to the default state, and returns its canonical encoding.

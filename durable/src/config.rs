@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use greenroom_protocols_core::{ConfigError, ConfigErrorExt};
+use greenroom_protocols_core::ConfigError;
 use greenroom_resilience::{Backoff, Jitter};
 
 /// The settings of one durable entity type on one node. Nodes can differ.
@@ -261,15 +261,10 @@ impl DurableConfig {
     }
 }
 
-/// Describes a [`DurableConfig`] to the schema test.
-pub trait DurableConfigExt {
+impl DurableConfig {
     /// Returns whether events are kept forever.
-    fn keeps_events(&self) -> bool;
-}
-
-#[doc(hidden)]
-impl DurableConfigExt for DurableConfig {
-    fn keeps_events(&self) -> bool {
+    #[doc(hidden)]
+    pub fn keeps_events(&self) -> bool {
         self.event_retention.is_none()
     }
 }

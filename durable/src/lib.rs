@@ -63,7 +63,7 @@ pub use client::parked::ParkedMessage;
 pub use client::repair::{EntityInfo, TimerInfo};
 pub use client::subscription::{Subscription, Update};
 pub use client::tasks::TaskInfo;
-pub use config::{DurableConfig, DurableConfigExt};
+pub use config::DurableConfig;
 pub use entity::context::starts::{NewTask, Question, Started, Then};
 #[doc(hidden)]
 pub use entity::context::starts::{ReplyOf, Yields};

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use greenroom_protocols_core::{ConfigError, ConfigErrorExt};
+use greenroom_protocols_core::ConfigError;
 use serde::{Deserialize, Serialize};
 
 /// One instant, by both clocks of a node.

@@ -65,9 +65,7 @@ pub mod sharding;
 mod statistics;
 pub mod two_phase;
 
-pub use greenroom_protocols_core::{
-    ConfigError, ConfigErrorExt, ConfigExt, Epoch, FenceError, FenceGuard, Fenced, Health,
-};
+pub use greenroom_protocols_core::{ConfigError, Epoch, FenceError, FenceGuard, Fenced, Health};
 #[doc(inline)]
 pub use host::{Driver, DriverMsg, Host, QueryFn};
 #[doc(inline)]

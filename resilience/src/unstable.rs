@@ -1,12 +1,10 @@
 //! Items for the other Greenroom crates and their tests. They can change in any release.
 
-pub use crate::backoff::next_delay::BackoffExt;
 #[cfg(feature = "tonic")]
 pub use crate::grpc::timeout_header::{InvalidTimeout, parse_timeout};
-pub use crate::pipeline::error::CallErrorExt;
-pub use crate::rate_limit::leased::{LeaseUsage, LeasedRateLimiterExt};
+pub use crate::rate_limit::leased::LeaseUsage;
 pub use crate::retry::budget::RetryBudget;
-pub use crate::retry::decision::{Decision, FailedAttempt, RetryConfigExt};
+pub use crate::retry::decision::{Decision, FailedAttempt};
 pub use crate::shed::codel::Codel;
 
 /// The limits on configuration text.

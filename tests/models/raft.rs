@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::unstable::machine::Machine;
-use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::raft::{
     Body, Configuration, Entry, Event, GroupId, ImmediateMessage, Input, MemberKind, Message,
     Output, Payload, PersistedMessage, PersistentState, Raft, RaftConfig, ReplicaId, StorageWrite,

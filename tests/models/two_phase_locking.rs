@@ -6,7 +6,6 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use greenroom::unstable::machine::Machine;
-use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::two_phase::{
     BranchOutcome, Coordinator, CoordinatorInput, CoordinatorLog, CoordinatorOutput, Decision,
     Message, Participant, ParticipantInput, ParticipantLog, ParticipantOutput, ParticipantRecord,

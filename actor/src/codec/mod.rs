@@ -191,17 +191,12 @@ impl<'a> Stored<'a> {
     }
 }
 
-/// Tells a missing migration from a failed one.
-pub trait StoredExt {
+impl Stored<'_> {
     /// Returns whether `error` comes from [`unsupported`](Stored::unsupported), for any type. It
     /// compares the text, because that is all that is stored and sent of an error.
     #[must_use]
-    fn is_unsupported(&self, error: &CodecError) -> bool;
-}
-
-#[doc(hidden)]
-impl StoredExt for Stored<'_> {
-    fn is_unsupported(&self, error: &CodecError) -> bool {
+    #[doc(hidden)]
+    pub fn is_unsupported(&self, error: &CodecError) -> bool {
         error.to_string().ends_with(&self.no_migration())
     }
 }

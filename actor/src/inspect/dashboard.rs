@@ -46,20 +46,10 @@ impl System {
     }
 }
 
-/// Lets a cluster add its own views to a system's dashboard.
-pub trait DashboardExt {
+impl System {
     /// Adds a cluster's `state`, and routes for the holder of the token.
-    fn dashboard_with(
-        &self,
-        token: Option<AdminToken>,
-        state: MethodRouter,
-        private: Router,
-    ) -> Router;
-}
-
-#[doc(hidden)]
-impl DashboardExt for System {
-    fn dashboard_with(
+    #[doc(hidden)]
+    pub fn dashboard_with(
         &self,
         token: Option<AdminToken>,
         state: MethodRouter,

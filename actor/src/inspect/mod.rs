@@ -10,8 +10,6 @@ mod snapshot;
 #[cfg(feature = "axum")]
 mod token;
 
-#[cfg(feature = "axum")]
-pub use dashboard::DashboardExt;
 pub use snapshot::{ActorInfo, Snapshot};
 #[cfg(feature = "axum")]
 pub use token::AdminToken;

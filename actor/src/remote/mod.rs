@@ -36,17 +36,20 @@ pub use transport::{IdentityError, KeyDirectory, NodeKey, TlsIdentity};
 pub use transport::{IssuedCertificate, TestCa};
 
 // Hidden: for use by the macros or the other Greenroom crates, or documented under `testkit`.
+#[cfg(feature = "testkit")]
+#[doc(hidden)]
+pub use messages::reflection::DetachedPeer;
 #[doc(hidden)]
 pub use node::IndirectRef;
 #[doc(hidden)]
 pub use serde;
 #[cfg(feature = "testkit")]
 pub(crate) use transport::memory::LinkModel;
-#[doc(hidden)]
-pub use warning_limiter::WarningLimiter;
 #[cfg(feature = "testkit")]
 #[doc(hidden)]
-pub use {messages::reflection::DetachedPeer, node::NodeExt, transport::memory::MemoryNetwork};
+pub use transport::memory::MemoryNetwork;
+#[doc(hidden)]
+pub use warning_limiter::WarningLimiter;
 
 #[cfg(all(test, not(greenroom_loom)))]
 mod tests;

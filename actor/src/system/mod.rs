@@ -8,4 +8,4 @@ mod shutdown;
 mod system;
 
 pub use builder::SystemBuilder;
-pub use system::{System, SystemExt};
+pub use system::System;

@@ -470,15 +470,10 @@ impl System {
     }
 }
 
-/// What the hosts of protocols need from a [`System`].
-pub trait SystemExt {
+impl System {
     /// Logs the dead letters of type `M` at DEBUG, because their senders recover from the loss.
-    fn tolerate_loss<M>(&self);
-}
-
-#[doc(hidden)]
-impl SystemExt for System {
-    fn tolerate_loss<M>(&self) {
+    #[doc(hidden)]
+    pub fn tolerate_loss<M>(&self) {
         self.environment()
             .dead_letters
             .tolerate_loss(std::any::type_name::<M>());

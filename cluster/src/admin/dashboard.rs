@@ -4,7 +4,6 @@ use axum::extract::State;
 use axum::routing::get;
 use axum::{Json, Router};
 use futures::future::join;
-use greenroom::DashboardExt;
 use serde_json::{Value, json};
 
 use super::routes;

@@ -13,6 +13,7 @@ use futures::future::try_join4;
 use futures::{FutureExt, TryFutureExt};
 use greenroom::Failure;
 use greenroom_durable::store::ReplicatedEntityStore;
+use greenroom_protocols::Membership;
 use greenroom_protocols::host::Retry;
 use greenroom_protocols::lock::{Locks, release_at_shutdown};
 use greenroom_protocols::replicated_log::{
@@ -20,7 +21,6 @@ use greenroom_protocols::replicated_log::{
 };
 use greenroom_protocols::sharding::{MemberId, ShardMap, Sharding, ShardingConfig};
 use greenroom_protocols::two_phase::{DecisionLog, TwoPhaseConfig, run_coordinator_failover};
-use greenroom_protocols::{ConfigExt, Membership};
 use tokio::sync::SetOnce;
 use tokio::time::{Instant, timeout};
 

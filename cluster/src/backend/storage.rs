@@ -13,7 +13,6 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom::{Failure, SpawnError, System};
-use greenroom_protocols::ConfigExt;
 use greenroom_protocols::host::{Retry, WarningLimiter};
 use greenroom_protocols::journal::{
     FileStorage, JournalError, JournalExt, JournalStore, RecordKey, Storage, StorageError,

@@ -11,7 +11,6 @@ use greenroom_durable::backup::transfer::{
     Export, Import, Transfer, TransferProgress, is_unfinished, verify,
 };
 use greenroom_durable::inspect::list_journals;
-use greenroom_protocols::ConfigExt;
 use greenroom_protocols::journal::{
     FileStorage, MemoryDisk, MemoryStorage, RecordKey, Storage, StorageError,
 };

@@ -9,8 +9,6 @@ use futures::future::BoxFuture;
 #[cfg(feature = "crdt")]
 use greenroom::Failure;
 #[cfg(feature = "crdt")]
-use greenroom_protocols::ConfigExt;
-#[cfg(feature = "crdt")]
 use greenroom_protocols::Membership;
 #[cfg(feature = "crdt")]
 use greenroom_protocols::crdt::{Crdt, Data, Replicator, ReplicatorConfig, ReplicatorExt};

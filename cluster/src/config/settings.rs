@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use greenroom::remote::{IdentityError, TlsIdentity};
-use greenroom_protocols::ConfigExt;
 use greenroom_protocols::replicated_log::RaftConfig;
 use greenroom_protocols::sharding::ShardingConfig;
 use greenroom_protocols::two_phase::TwoPhaseConfig;

@@ -15,7 +15,6 @@ use std::time::Duration;
 use futures::future::{Either, LocalBoxFuture, join_all, join3, pending, select};
 use greenroom::System;
 use greenroom::testkit::{Link, TestCluster};
-use greenroom_protocols::ConfigExt;
 use greenroom_protocols::journal::{MemoryDisk, MemoryStorage};
 use tokio::sync::Notify;
 use tokio::time::sleep;

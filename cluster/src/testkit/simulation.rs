@@ -14,7 +14,6 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{LocalBoxFuture, select};
 use greenroom::codec::reflection::MessageType;
-use greenroom::remote::NodeExt;
 use greenroom::testkit::{TestCluster, for_seeds, run_cluster};
 use greenroom_sim::{ScheduledFault, observe_panics, shrink, without_panic_output};
 

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use greenroom::Failure;
-use greenroom::codec::{self, CodecError, Stored, StoredExt};
+use greenroom::codec::{self, CodecError, Stored};
 use tracing::Span;
 
 use super::context::{EntityContext, Scope};

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::{Either, select};
-use greenroom_protocols_core::{ConfigError, ConfigErrorExt};
+use greenroom_protocols_core::ConfigError;
 use greenroom_resilience::adaptive::{AdaptiveLimiter, AdaptivePermit};
 use greenroom_resilience::bulkhead::{Bulkhead, BulkheadPermit};
 use greenroom_resilience::deadline::Deadline;

@@ -35,16 +35,11 @@ pub struct StoredStep {
     pub value_type: Option<StoredType>,
 }
 
-/// Describes a [`SagaDefinition`] to the schema test.
-pub trait SagaDefinitionExt {
+impl<I: Serialize + DeserializeOwned + 'static, O> SagaDefinition<I, O> {
     /// Returns this definition, followed by all previous versions.
     #[must_use]
-    fn stored_definitions(&self) -> Vec<StoredDefinition>;
-}
-
-#[doc(hidden)]
-impl<I: Serialize + DeserializeOwned + 'static, O> SagaDefinitionExt for SagaDefinition<I, O> {
-    fn stored_definitions(&self) -> Vec<StoredDefinition> {
+    #[doc(hidden)]
+    pub fn stored_definitions(&self) -> Vec<StoredDefinition> {
         let mut all = Vec::new();
         self.inner.add_stored(&mut all);
         all

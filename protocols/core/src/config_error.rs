@@ -27,16 +27,11 @@ impl ConfigError {
     }
 }
 
-/// Lets the crates that host the protocols create a [`ConfigError`].
-pub trait ConfigErrorExt {
+impl ConfigError {
     /// Creates an error for the setting `key` of `subject`, such as `"Raft"`.
     #[must_use]
-    fn new(subject: &'static str, key: &str, reason: &str) -> Self;
-}
-
-#[doc(hidden)]
-impl ConfigErrorExt for ConfigError {
-    fn new(subject: &'static str, key: &str, reason: &str) -> Self {
+    #[doc(hidden)]
+    pub fn new(subject: &'static str, key: &str, reason: &str) -> Self {
         Self {
             subject,
             key: key.into(),

@@ -1,4 +1,4 @@
-//! [`ConfigExt`]: lets the hosts of the protocols read settings, whose fields users must not see.
+//! Lets the hosts of the protocols read settings, whose fields users must not see.
 
 use std::time::Duration;
 
@@ -11,15 +11,6 @@ use crate::raft::RaftConfig;
 use crate::sharding::ShardingConfig;
 use crate::two_phase::TwoPhaseConfig;
 
-/// Reads the settings of a configuration. Its setters already have their names.
-pub trait ConfigExt {
-    /// A struct with a public field for each setting that other crates need.
-    type Values;
-
-    /// Returns a copy of those settings.
-    fn values(&self) -> Self::Values;
-}
-
 macro_rules! values {
     ($config:ident => $values:ident { $($field:ident: $type:ty,)* }) => {
         #[derive(Debug)]
@@ -27,12 +18,12 @@ macro_rules! values {
             $(pub $field: $type,)*
         }
 
-        #[doc(hidden)]
-        impl ConfigExt for $config {
-            type Values = $values;
-
+        impl $config {
+            /// Returns a copy of the settings that other crates need. The setters already have
+            /// their names.
+            #[doc(hidden)]
             #[inline]
-            fn values(&self) -> $values {
+            pub fn values(&self) -> $values {
                 $values { $($field: self.$field.clone(),)* }
             }
         }

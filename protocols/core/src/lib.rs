@@ -51,8 +51,7 @@ mod test_support;
 pub mod two_phase;
 
 pub use clocks::{Causality, ClockSkewError, HybridClock, HybridTime, LamportClock, VectorClock};
-pub use config_error::{ConfigError, ConfigErrorExt};
-pub use config_values::ConfigExt;
+pub use config_error::ConfigError;
 pub use epoch::Epoch;
 pub use fence::{FenceError, FenceGuard, Fenced};
 pub use health::{Health, HealthTracker};

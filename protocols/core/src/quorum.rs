@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::config_error::{ConfigError, ConfigErrorExt};
+use crate::config_error::ConfigError;
 
 /// A set of members and the rule for which subsets of them form a quorum.
 ///

@@ -13,7 +13,6 @@ use greenroom::codec;
 use greenroom::supervision::RestartType;
 use greenroom::{ActorRef, Failure};
 use greenroom_machine::NodeName;
-use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::cache::{DistributedCacheConfig, Input, LoadError};
 use greenroom_resilience::Deadline;
 use parking_lot::RwLock;

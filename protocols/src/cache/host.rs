@@ -8,7 +8,6 @@ use futures::future::BoxFuture;
 use greenroom::remote::RemoteMessage;
 use greenroom::{ActorResult, Context, Failure, Reply};
 use greenroom_machine::{Machine, NodeName};
-use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::cache::{
     CacheNode, DistributedCacheConfig, Input, LoadError, Message, Output, Placement, Store,
 };

@@ -8,7 +8,6 @@ use std::time::{Duration, UNIX_EPOCH};
 use futures::future::BoxFuture;
 use greenroom::supervision::RestartType;
 use greenroom_machine::{Machine, NodeGeneration, NodeName};
-use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::crdt::CrdtReplicaId;
 use greenroom_protocols_core::crdt::replicator::{
     Codec, CrdtConsistency, Input, Replicator, ReplicatorConfig, ReplicatorError,

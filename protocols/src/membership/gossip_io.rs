@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use greenroom::Topic;
 use greenroom::prelude::*;
 use greenroom::remote::{ConnectError, Node};
 use greenroom::supervision::RestartType;
-use greenroom::{SystemExt, Topic};
 use greenroom_protocols_core::gossip::{Gossip, Input, MemberId, MemberState, Message, Output};
 use tokio::sync::Notify;
 use tokio::time::timeout;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use greenroom_machine::NodeName;
+use greenroom_protocols_core::ConfigError;
 use greenroom_protocols_core::pbft::{Config, MemberId};
-use greenroom_protocols_core::{ConfigError, ConfigErrorExt};
 
 use super::keys::{GroupKeys, PublicKey, SigningKey, sha256};
 

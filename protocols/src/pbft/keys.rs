@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
+use greenroom_protocols_core::ConfigError;
 use greenroom_protocols_core::pbft::{Crypto, Digest, MemberId, Signature};
-use greenroom_protocols_core::{ConfigError, ConfigErrorExt};
 use serde::{Deserialize, Serialize};
 
 /// The secret Ed25519 key with which a node signs its messages. Cheap to clone.

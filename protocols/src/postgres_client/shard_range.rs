@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::Range;
 use std::str::FromStr;
 
-use greenroom_protocols_core::{ConfigError, ConfigErrorExt};
+use greenroom_protocols_core::ConfigError;
 
 /// One or more consecutive shards. As text, it is the first and the last one, such as `0-85`.
 ///

@@ -10,7 +10,6 @@ use greenroom_protocols_core::rate_limit::{
     Input, LEASE_DURATION, Message, Output, RENEW_INTERVAL, RateLimitNode, Usage,
 };
 use greenroom_resilience::rate_limit::LeasedRateLimiter;
-use greenroom_resilience::unstable::LeasedRateLimiterExt;
 use serde::{Deserialize, Serialize};
 
 use crate::compact_encoding::Opaque;

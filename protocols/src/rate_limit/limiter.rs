@@ -13,7 +13,6 @@ use greenroom_protocols_core::rate_limit::{
     GlobalRateLimitConfig, Input, LEASE_DURATION, RENEW_INTERVAL, RateLimitNode,
 };
 use greenroom_resilience::rate_limit::LeasedRateLimiter;
-use greenroom_resilience::unstable::LeasedRateLimiterExt;
 use thiserror::Error;
 
 use super::host::{RateLimitHost, Totals};

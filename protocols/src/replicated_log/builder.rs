@@ -16,7 +16,6 @@ use greenroom::remote::Node;
 use greenroom::supervision::RestartType;
 use greenroom::{ActorRef, SpawnError, System};
 use greenroom_machine::NodeName;
-use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::raft::{
     Configuration, MemberKind, PersistentState, Raft, RaftConfig, RaftOpenError, ReplicaId,
 };

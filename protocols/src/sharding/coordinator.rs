@@ -8,15 +8,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::{Either, select};
-use greenroom::SystemExt;
 use greenroom::prelude::*;
 use greenroom::remote::{Node, RemoteMessage};
 use greenroom::supervision::RestartType;
+use greenroom_protocols_core::Health;
 use greenroom_protocols_core::sharding::{
     Input, LeaseGrant, LeaseRenewal, Output, Pause, ShardCoordinator, ShardMap, ShardMapCommand,
     ShardMapError,
 };
-use greenroom_protocols_core::{ConfigExt, Health};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::time::Instant;

@@ -12,7 +12,6 @@ use greenroom::prelude::*;
 use greenroom::remote::routing::{RouterStats, ShardRouter};
 use greenroom::remote::{Node, RemoteMessage};
 use greenroom::{Actor, KeyedActors, ShutdownPhase, SpawnKeyedActors, System};
-use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::sharding::{
     LeaseRenewal, RegionInput, ShardMap, ShardingConfig, shard_of,
 };

@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use greenroom::System;
 use greenroom::remote::{Peer, PeerState};
+use greenroom_protocols_core::Health;
 use greenroom_protocols_core::sharding::RegionInput;
-use greenroom_protocols_core::{ConfigExt, Health};
 
 use super::handle::Sharding;
 use super::routing::RoutingTable;

@@ -58,7 +58,6 @@ mod tests {
     use greenroom::System;
     use greenroom::remote::Node;
     use greenroom_machine::Machine;
-    use greenroom_protocols_core::ConfigExt;
     use greenroom_protocols_core::sharding::{LeaseGrant, RegionInput, ShardingConfig};
 
     use super::*;

@@ -5,10 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::select_ok;
-use greenroom::SystemExt;
 use greenroom::prelude::*;
 use greenroom::supervision::RestartType;
-use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::sharding::{
     LeaseGrant, LeaseRenewal, RegionInput, RegionOutput, ShardMap,
 };

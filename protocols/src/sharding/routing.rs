@@ -15,7 +15,6 @@ use greenroom::remote::routing::{
 use greenroom::remote::{Node, RemoteMessage};
 use greenroom::{Actor, ActorRef, KeyedActors, SpawnError, SpawnKeyedActors};
 use greenroom_machine::Machine;
-use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::sharding::{
     PauseReason, RegionInput, RegionOutput, ShardRegion, ShardingConfig, shard_of,
 };

@@ -12,11 +12,11 @@ use greenroom::{
     ActorRef, ActorResult, AskError, Context, Failure, Outcome, Reply, ServiceKey, SpawnError,
     System,
 };
+use greenroom_protocols_core::ConfigError;
 use greenroom_protocols_core::two_phase::{
     CommitError, Coordinator as Machine, CoordinatorInput, CoordinatorOutput, NoVoteReason,
     TwoPhaseConfig,
 };
-use greenroom_protocols_core::{ConfigError, ConfigExt};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use greenroom::remote::{Node, RemoteMessage, ShareError};
 use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, Listing, ServiceKey, System};
+use greenroom_protocols_core::ConfigError;
 use greenroom_protocols_core::two_phase::Message;
-use greenroom_protocols_core::{ConfigError, ConfigErrorExt};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use greenroom::{
     ActorRef, ActorResult, AskError, Context, Failure, Reply, SpawnError, System, codec,
 };
-use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::two_phase::{
     BranchOutcome, Decision, Participant as Machine, ParticipantInput, ParticipantOutput,
     TwoPhaseConfig,

@@ -191,24 +191,14 @@ impl Backoff {
     }
 }
 
-/// Draws the jitter of a [`Backoff`] from a generator, whose trait is not in the stable API.
-pub trait BackoffExt {
+impl Backoff {
     /// Returns the same as [`delay`](Backoff::delay), sampling the random fraction from `rng`.
     ///
     /// Consumes one `u64` from `rng`, or none with [`Jitter::None`]. The same seed produces the
     /// same delays on every platform.
     #[must_use]
-    fn delay_with_rng(
-        &self,
-        attempt: u32,
-        previous: Option<Duration>,
-        rng: &mut (impl Rng + ?Sized),
-    ) -> Duration;
-}
-
-#[doc(hidden)]
-impl BackoffExt for Backoff {
-    fn delay_with_rng(
+    #[doc(hidden)]
+    pub fn delay_with_rng(
         &self,
         attempt: u32,
         previous: Option<Duration>,

@@ -7,7 +7,6 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 
 use super::{Backoff, Jitter};
-use crate::backoff::next_delay::BackoffExt;
 use crate::test_support::ms;
 
 const JITTERS: [Jitter; 4] = [

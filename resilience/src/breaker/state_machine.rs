@@ -10,7 +10,6 @@ use super::half_open::{HalfOpenTrial, TrialVerdict};
 use super::observable_state::{BreakerState, ManualControl, StateTransition};
 use super::permit::{CallNotPermitted, CallResult, Permit};
 use super::window::{CallSample, Counts, SlidingWindow};
-use crate::backoff::next_delay::BackoffExt;
 use crate::classification::Classification;
 use crate::ratio;
 

@@ -359,20 +359,11 @@ impl<E> CallError<E> {
     }
 }
 
-/// Lets the other Greenroom crates match a [`CallError`] exhaustively.
-pub trait CallErrorExt<E> {
+impl<E> CallError<E> {
     /// Passes the fields of the variant to its closure. Unlike a `match` in another Greenroom
     /// crate, a call of this stops compiling when a variant is added.
-    fn fold<T>(
-        self,
-        on_inner: impl FnOnce(E, Outcome) -> T,
-        on_rejected: impl FnOnce(Rejected, Option<E>) -> T,
-    ) -> T;
-}
-
-#[doc(hidden)]
-impl<E> CallErrorExt<E> for CallError<E> {
-    fn fold<T>(
+    #[doc(hidden)]
+    pub fn fold<T>(
         self,
         on_inner: impl FnOnce(E, Outcome) -> T,
         on_rejected: impl FnOnce(Rejected, Option<E>) -> T,

@@ -7,7 +7,6 @@ use super::builder::PolicySpec;
 use crate::breaker::CircuitBreakerConfig;
 use crate::hedge::HedgeConfig;
 use crate::retry::RetryConfig;
-use crate::retry::decision::RetryConfigExt;
 
 /// A warning about a pipeline configuration that is valid but probably unintended.
 ///

@@ -35,7 +35,7 @@ struct Lease {
     rejected: u64,
 }
 
-/// The result of [`LeasedRateLimiterExt::take_usage`]. All fields count permits.
+/// The result of [`LeasedRateLimiter::take_usage`]. All fields count permits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LeaseUsage {
@@ -120,26 +120,13 @@ impl LeasedRateLimiter {
     }
 }
 
-/// The side of a [`LeasedRateLimiter`] that supplies the permits.
-pub trait LeasedRateLimiterExt {
+impl LeasedRateLimiter {
     /// Creates a limiter without permits. It never admits a call that costs more than `max_cost`,
     /// and tells other rejected calls to retry after `retry_after`, which should be the interval
     /// between batches.
     #[must_use]
-    fn new(max_cost: u32, retry_after: Duration) -> Self;
-
-    /// Adds `permits`, saturating at `u32::MAX`, and renews the lease: all unused permits expire
-    /// `ttl` from now. Permits that have already expired are not restored.
-    fn supply(&self, permits: u32, ttl: Duration);
-
-    /// Withdraws the permits in excess of `keep`, and returns the usage since the previous call.
-    #[must_use = "the withdrawn permits are lost unless they are supplied again"]
-    fn take_usage(&self, keep: u32) -> LeaseUsage;
-}
-
-#[doc(hidden)]
-impl LeasedRateLimiterExt for LeasedRateLimiter {
-    fn new(max_cost: u32, retry_after: Duration) -> Self {
+    #[doc(hidden)]
+    pub fn new(max_cost: u32, retry_after: Duration) -> Self {
         Self(Arc::new(Inner {
             max_cost,
             retry_after,
@@ -152,14 +139,20 @@ impl LeasedRateLimiterExt for LeasedRateLimiter {
         }))
     }
 
-    fn supply(&self, permits: u32, ttl: Duration) {
+    /// Adds `permits`, saturating at `u32::MAX`, and renews the lease: all unused permits expire
+    /// `ttl` from now. Permits that have already expired are not restored.
+    #[doc(hidden)]
+    pub fn supply(&self, permits: u32, ttl: Duration) {
         let mut now = CachedNow::default();
         let mut lease = self.lease(&mut now);
         lease.available = lease.available.saturating_add(permits);
         lease.expires_at = now.deadline_after(ttl);
     }
 
-    fn take_usage(&self, keep: u32) -> LeaseUsage {
+    /// Withdraws the permits in excess of `keep`, and returns the usage since the previous call.
+    #[must_use = "the withdrawn permits are lost unless they are supplied again"]
+    #[doc(hidden)]
+    pub fn take_usage(&self, keep: u32) -> LeaseUsage {
         let mut lease = self.lease(&mut CachedNow::default());
         let withdrawn = lease.available.saturating_sub(keep);
         lease.available -= withdrawn;

@@ -190,7 +190,7 @@ impl Bucket {
 
 impl RetryBudget {
     /// Creates a budget with no recorded calls or retries. Its reserve is empty, because it does
-    /// not know `max_attempts`. [`new_budget`](super::decision::RetryConfigExt::new_budget) creates
+    /// not know `max_attempts`. [`new_budget`](super::RetryConfig::new_budget) creates
     /// a budget with a reserve.
     #[must_use]
     pub fn new(config: RetryBudgetConfig) -> Self {

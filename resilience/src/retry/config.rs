@@ -240,7 +240,6 @@ impl RetryConfig {
 mod tests {
     use super::*;
     use crate::retry::RetryBudgetConfig;
-    use crate::retry::decision::RetryConfigExt;
     use crate::test_support::ms;
 
     #[test]

@@ -1,4 +1,4 @@
-//! [`RetryConfigExt::decide`]: determines whether and when to retry a failed attempt.
+//! [`RetryConfig::decide`]: determines whether and when to retry a failed attempt.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,10 +7,9 @@ use rand_core::Rng;
 
 use super::budget::RetryBudget;
 use super::config::RetryConfig;
-use crate::backoff::next_delay::BackoffExt;
 use crate::call_effect::Outcome;
 
-/// A description of a failed attempt and its call: the input to [`RetryConfigExt::decide`].
+/// A description of a failed attempt and its call: the input to [`RetryConfig::decide`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FailedAttempt {
     /// The attempt number, starting at 1. The backoff treats 0 as 1.
@@ -149,14 +148,16 @@ impl RetryConfig {
     }
 }
 
-/// Applies a [`RetryConfig`] outside a pipeline.
-pub trait RetryConfigExt {
+impl RetryConfig {
     /// Creates a [`RetryBudget`] for this policy, or returns `None` if the budget is disabled.
     ///
     /// Share it among all calls to the same service. A budget created per call does not limit the
     /// total load.
     #[must_use]
-    fn new_budget(&self) -> Option<RetryBudget>;
+    #[doc(hidden)]
+    pub fn new_budget(&self) -> Option<RetryBudget> {
+        Some(RetryBudget::new(self.budget?).with_reserve_for(self.total_attempts()))
+    }
 
     /// Decides whether to retry the `failed` attempt, and after what delay.
     ///
@@ -175,21 +176,8 @@ pub trait RetryConfigExt {
     /// Consumes at most one value from `rng`, and none if the decision does not depend on the
     /// delay. Do not give clones of one generator to different calls: they would get the same
     /// delays and retry at the same time.
-    fn decide(
-        &self,
-        failed: &FailedAttempt,
-        budget: Option<&mut RetryBudget>,
-        rng: &mut (impl Rng + ?Sized),
-    ) -> Decision;
-}
-
-#[doc(hidden)]
-impl RetryConfigExt for RetryConfig {
-    fn new_budget(&self) -> Option<RetryBudget> {
-        Some(RetryBudget::new(self.budget?).with_reserve_for(self.total_attempts()))
-    }
-
-    fn decide(
+    #[doc(hidden)]
+    pub fn decide(
         &self,
         failed: &FailedAttempt,
         budget: Option<&mut RetryBudget>,

@@ -20,7 +20,6 @@ use super::decision::{Decision, FailedAttempt};
 use crate::clock::{CachedNow, Clock};
 use crate::config_error::ConfigError;
 use crate::lock_backoff::lock_with_backoff;
-use crate::retry::decision::RetryConfigExt;
 
 /// The number of calls in the retry budget's current 100 ms bucket from which further calls are
 /// counted in an atomic, without locking, and added to the budget later as a batch.

@@ -9,7 +9,6 @@ use rand_core::SeedableRng;
 use super::{Decision, FailedAttempt, RetryBudget, RetryBudgetConfig, RetryConfig};
 use crate::backoff::{Backoff, Jitter};
 use crate::call_effect::Outcome;
-use crate::retry::decision::RetryConfigExt;
 
 const JITTERS: [Jitter; 4] = [
     Jitter::None,

@@ -5,7 +5,6 @@ use std::fmt;
 use greenroom_resilience::Outcome;
 use greenroom_resilience::pipeline::{CallError, Rejected};
 use greenroom_resilience::retry::GiveUpReason;
-use greenroom_resilience::unstable::CallErrorExt;
 use thiserror::Error;
 
 use crate::refs::error::{AskError, SendError};

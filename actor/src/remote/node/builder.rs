@@ -28,7 +28,7 @@ use crate::remote::transport::{
 };
 use crate::shutdown_hooks::ShutdownPhase;
 use crate::sync::Mutex;
-use crate::system::{System, SystemExt};
+use crate::system::System;
 
 /// The range of wire protocol versions that this release supports.
 const PROTOCOL_VERSIONS: ProtocolVersions = ProtocolVersions {

@@ -3,19 +3,10 @@
 use super::Node;
 use crate::codec::reflection::MessageType;
 
-/// The record of the message types that a [`Node`] accepts.
-pub trait NodeExt {
+impl Node {
     /// Adds `message` to the [`message_types`](Self::message_types), unless it is Greenroom's own.
-    fn note_message_type(&self, message: MessageType);
-
-    /// Returns the types that the application has published, shared or made spawnable.
-    #[must_use]
-    fn message_types(&self) -> Vec<MessageType>;
-}
-
-#[doc(hidden)]
-impl NodeExt for Node {
-    fn note_message_type(&self, message: MessageType) {
+    #[doc(hidden)]
+    pub fn note_message_type(&self, message: MessageType) {
         // The envelope of a sharded message has the name of its content.
         let is_own = message.name.starts_with("greenroom/")
             || message.body.name.starts_with("greenroom_actor::");
@@ -25,7 +16,10 @@ impl NodeExt for Node {
         }
     }
 
-    fn message_types(&self) -> Vec<MessageType> {
+    /// Returns the types that the application has published, shared or made spawnable.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn message_types(&self) -> Vec<MessageType> {
         let registry = self.shared.registry.lock();
         registry.message_types.values().cloned().collect()
     }

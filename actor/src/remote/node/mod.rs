@@ -41,7 +41,7 @@ use crate::codec::reflection::{MessageType, StoredType};
 use crate::discovery::Topic;
 use crate::refs::ActorRef;
 use crate::sync::Mutex;
-use crate::system::{System, SystemExt};
+use crate::system::System;
 use actor_spec::Spawner;
 use dialer::{ConnectionWarnings, DialTarget};
 use directory_actor::{DirectoryRegistry, PrefixResolver};
@@ -52,8 +52,6 @@ pub use actor_spec::ActorSpec;
 pub use builder::{NodeBuilder, NodeBuilderExt};
 pub use error::{ConnectError, NodeError, RemoteSpawnError};
 pub use indirect_ref::IndirectRef;
-#[cfg(feature = "testkit")]
-pub use message_types::NodeExt;
 pub use peer::{Peer, PeerEvent};
 pub use published_name::ResolveError;
 pub use reconnecting_ref::ReconnectingRef;

@@ -15,7 +15,6 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use greenroom_machine::{Machine, Timers};
-use greenroom_resilience::unstable::BackoffExt;
 use rand_chacha::ChaCha8Rng;
 use rand_core::Rng;
 

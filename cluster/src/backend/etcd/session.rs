@@ -11,9 +11,9 @@ use std::time::Duration;
 use etcd_client::{
     Compare, CompareOp, Error, GetOptions, KeyValue, PutOptions, SortOrder, SortTarget, Txn, TxnOp,
 };
+use greenroom_protocols::Health;
 use greenroom_protocols::replicated_log::LeaderInfo;
 use greenroom_protocols::replicated_log::external::StoreError;
-use greenroom_protocols::{ConfigExt, Health};
 use tokio::time::Instant;
 
 use super::client::{Client, TIMEOUT};

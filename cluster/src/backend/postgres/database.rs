@@ -9,7 +9,6 @@ use futures::future::join_all;
 use greenroom::System;
 use greenroom_durable::inspect::{Sample, Statistics};
 use greenroom_durable::postgres::Databases;
-use greenroom_protocols::ConfigExt;
 use greenroom_protocols::journal::{JournalStore, PostgresStorage};
 use greenroom_protocols::postgres::{Postgres, PostgresError, ShardRange};
 use greenroom_protocols::replicated_log::external::ClusterTables;

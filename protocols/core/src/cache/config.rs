@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::config_error::{ConfigError, ConfigErrorExt};
+use crate::config_error::ConfigError;
 
 /// The configuration of a distributed cache. Use the same one on all nodes. If they differ, for
 /// example during a rolling upgrade, the longest `ttl` bounds the staleness.

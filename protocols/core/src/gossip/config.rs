@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::suspicion::Suspicion;
-use crate::config_error::{ConfigError, ConfigErrorExt};
+use crate::config_error::ConfigError;
 
 /// Timeouts, intervals and size limits of the gossip protocol.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::message::MemberId;
-use crate::config_error::{ConfigError, ConfigErrorExt};
+use crate::config_error::ConfigError;
 
 /// With [`MAX_CHECKPOINT_INTERVAL`], this keeps a new-view message under 2 MiB.
 const MAX_REPLICAS: u16 = 13;

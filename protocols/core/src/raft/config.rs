@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::config_error::{ConfigError, ConfigErrorExt};
+use crate::config_error::ConfigError;
 
 /// Timeouts and size limits of a Raft replica.
 ///

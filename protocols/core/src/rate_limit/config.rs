@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::RENEW_INTERVAL;
-use crate::config_error::{ConfigError, ConfigErrorExt};
+use crate::config_error::ConfigError;
 
 /// The number of renewals whose permits must fit in the burst. Half of the burst is reserved for
 /// idle nodes, and the rest must hold both the current batches and the next ones.

@@ -11,7 +11,6 @@ use greenroom::remote::{Node, RemoteMessage};
 use greenroom::supervision::RestartType;
 use greenroom::{Actor, ActorRef, ActorResult, Context, SpawnError, System};
 use greenroom_machine::NodeName;
-use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::raft::{GroupId, Message, RaftConfig};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

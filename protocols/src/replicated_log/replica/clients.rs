@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom::{ActorResult, Failure, Reply};
-use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::raft::{Input, Raft, ReplicaId};
 
 use super::io::{ReplicaContext, ReplicaHost, ReplicaMsg};

@@ -13,7 +13,6 @@ use futures::{FutureExt, TryFutureExt};
 use greenroom::codec::CodecError;
 use greenroom::{ActorRef, ActorResult, Context, Failure, Reply, Topic};
 use greenroom_machine::NodeName;
-use greenroom_protocols_core::ConfigExt;
 use greenroom_protocols_core::raft::{
     self, CommittedEntries, Entry, Event, Input, MemberKind, Message, Output, Payload, Raft,
     SnapshotChunkRequest, StorageWrite,

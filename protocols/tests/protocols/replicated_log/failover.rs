@@ -9,7 +9,6 @@ use greenroom::testkit::{for_seeds, run_cluster};
 use greenroom_protocols::replicated_log::{
     KeyValue, KvCommand, MemberKind, ProposeError, RaftConfig, ReplicatedLogExt,
 };
-use greenroom_protocols_core::ConfigExt;
 use tokio::time::{Instant, sleep};
 
 use super::support::{Command, NODES, Registers, TestReplicas};

@@ -11,10 +11,7 @@ use crate::failure::{ActorResult, Failure};
 use crate::refs::ActorRef;
 use crate::remote::messages::remote_message::RemoteMessage;
 use crate::remote::node::Node;
-#[cfg(feature = "testkit")]
-use crate::remote::node::NodeExt;
 use crate::sync::Mutex;
-use crate::system::SystemExt;
 
 impl Node {
     /// Shares the [receptionist](crate::System::receptionist) listing for `key` with every current

@@ -12,8 +12,6 @@ use crate::failure::ActorResult;
 use crate::refs::{ActorRef, WatcherId};
 use crate::remote::association::codec_scope::Message;
 use crate::remote::node::Node;
-#[cfg(feature = "testkit")]
-use crate::remote::node::NodeExt;
 use crate::sync::Mutex;
 
 impl Node {

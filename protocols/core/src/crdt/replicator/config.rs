@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use greenroom_machine::NodeName;
 
-use crate::config_error::{ConfigError, ConfigErrorExt};
+use crate::config_error::ConfigError;
 
 /// The largest chunk, which leaves room for the headers in a remote message of 4 MiB.
 const MAX_CHUNK_BYTES: usize = 2 << 20;
