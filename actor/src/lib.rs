@@ -19,7 +19,6 @@ mod fibonacci_hash;
 mod id;
 mod inspect;
 mod keyed;
-mod log_limiter;
 mod lost_work;
 mod mailbox;
 mod pool;

@@ -9,18 +9,20 @@
 //! On a current-thread runtime, no timer fires while an actor blocks. There, each poll is timed
 //! instead, and reported once it has ended.
 
-use std::sync::Arc;
-use std::sync::Weak;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use std::{mem, ptr};
 
+use greenroom_resilience::unstable::WarningLimiter;
 use tokio::time::Instant;
 
 use crate::id::ActorPath;
-use crate::log_limiter::LogLimiter;
 use crate::sync::{Mutex, SpinLock};
 use crate::time::{TimerCallback, TimerDriver, instant_after};
+
+/// The most reports that are logged per second.
+const LINES_PER_SECOND: u32 = 10;
 
 /// The resolution of timers.
 const MIN_PERIOD: Duration = Duration::from_millis(1);
@@ -68,7 +70,7 @@ pub(crate) struct Watchdog {
     timer_driver: Weak<TimerDriver>,
     /// The actors for the next sample, or `None` if there is no timer.
     listed: Mutex<Option<Vec<Sample>>>,
-    log_limiter: Mutex<LogLimiter>,
+    log_limiter: Mutex<WarningLimiter>,
     /// The number of reports, including those that were not logged.
     pub(crate) reports: AtomicU64,
 }
@@ -256,7 +258,7 @@ impl Watchdog {
             },
             timer_driver: Arc::downgrade(timer_driver),
             listed: Mutex::new(None),
-            log_limiter: Mutex::default(),
+            log_limiter: Mutex::new(WarningLimiter::per_second(LINES_PER_SECOND)),
             reports: AtomicU64::new(0),
         })
     }
@@ -372,7 +374,7 @@ fn report(actor: &dyn Monitored, handler: &'static str, finding: Finding) {
     let watchdog = actor.watchdog();
     watchdog.reports.fetch_add(1, Relaxed);
 
-    let Some(suppressed) = watchdog.log_limiter.lock().try_acquire(Instant::now()) else {
+    let Some(suppressed) = watchdog.log_limiter.lock().admit() else {
         return;
     };
 

@@ -152,6 +152,7 @@ pub mod tower;
 #[cfg(feature = "unstable")]
 #[doc(hidden)]
 pub mod unstable;
+mod warning_limiter;
 
 pub use adaptive::AdaptiveLimiterConfig;
 pub use backoff::{Backoff, Jitter};

@@ -19,7 +19,6 @@ pub(crate) const LAYERS: &[&str] = &[
     "trace",
     "signal",
     "time",
-    "log_limiter",
     "watchdog",
     "dead_letters",
     "service_registry",
@@ -44,7 +43,6 @@ pub(crate) const LAYERS: &[&str] = &[
 
 /// The layers of `actor/src/remote`, lowest first. `remote/mod.rs` is above all of them.
 const REMOTE_LAYERS: &[&str] = &[
-    "warning_limiter",
     "flow_control",
     "session",
     "wire",

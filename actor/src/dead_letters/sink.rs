@@ -9,24 +9,37 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
 use futures::Stream;
+use greenroom_resilience::unstable::WarningLimiter;
 use tokio::sync::{Semaphore, mpsc};
-use tokio::time::Instant;
 
 use super::dead_letter::{DeadLetter, DeadLetterReason};
 use crate::failure::suppress_panic;
 use crate::id::ActorPath;
-use crate::log_limiter::LogLimiter;
 use crate::sync::Mutex;
 
+/// The most dead letters that are logged as warnings per second.
+const LINES_PER_SECOND: u32 = 10;
+
 /// The collector of one system's dead letters.
-#[derive(Default)]
 pub(crate) struct DeadLetterSink {
     counts: [AtomicU64; DeadLetterReason::COUNT],
     subscribers: Mutex<Vec<Subscriber>>,
     subscriber_count: AtomicUsize,
-    log_limiter: Mutex<LogLimiter>,
+    log_limiter: Mutex<WarningLimiter>,
     /// The names of the message types whose senders recover from a loss.
     loss_tolerant: Mutex<BTreeSet<&'static str>>,
+}
+
+impl Default for DeadLetterSink {
+    fn default() -> Self {
+        Self {
+            counts: Default::default(),
+            subscribers: Mutex::default(),
+            subscriber_count: AtomicUsize::default(),
+            log_limiter: Mutex::new(WarningLimiter::per_second(LINES_PER_SECOND)),
+            loss_tolerant: Mutex::default(),
+        }
+    }
 }
 
 #[derive(Clone)]
@@ -125,7 +138,7 @@ impl DeadLetterSink {
         if self.tolerates_loss(message_type) {
             tracing::debug!(target = %target(), message_type, variant, %reason, "dead letter");
         } else {
-            let admitted = self.log_limiter.lock().try_acquire(Instant::now());
+            let admitted = self.log_limiter.lock().admit();
             if let Some(suppressed) = admitted {
                 let target = target();
                 tracing::warn!(%target, message_type, variant, %reason, suppressed, "dead letter");
@@ -184,7 +197,7 @@ impl DeadLetterSink {
             // These do not use up the rate limit, which would hide the loss of other messages.
             tracing::debug!(node, %target, message_type, %reason, count, "dead letter");
         } else {
-            let admitted = self.log_limiter.lock().try_acquire(Instant::now());
+            let admitted = self.log_limiter.lock().admit();
             if let Some(suppressed) = admitted {
                 tracing::warn!(
                     node, %target, message_type, %reason, count, suppressed, "dead letter"

@@ -19,7 +19,6 @@ pub mod routing;
 mod session;
 mod stream;
 mod transport;
-mod warning_limiter;
 mod wire;
 
 pub use link::peer_state::PeerState;
@@ -48,8 +47,6 @@ pub(crate) use transport::memory::LinkModel;
 #[cfg(feature = "testkit")]
 #[doc(hidden)]
 pub use transport::memory::MemoryNetwork;
-#[doc(hidden)]
-pub use warning_limiter::WarningLimiter;
 
 #[cfg(all(test, not(greenroom_loom)))]
 mod tests;

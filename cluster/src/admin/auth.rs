@@ -13,7 +13,7 @@ use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use greenroom::AdminToken;
-use greenroom_protocols::host::WarningLimiter;
+use greenroom_resilience::unstable::WarningLimiter;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 

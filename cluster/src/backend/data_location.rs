@@ -18,8 +18,9 @@ use futures::future::{BoxFuture, Either, select};
 use greenroom::Failure;
 use greenroom_durable::inspect::JournalInfo;
 use greenroom_durable::store::{EntityStore, Owner, ReplicatedEntityStore, Scan, ShardWrite};
-use greenroom_protocols::host::{Retry, WarningLimiter};
+use greenroom_protocols::host::Retry;
 use greenroom_protocols::journal::JournalStore;
+use greenroom_resilience::unstable::WarningLimiter;
 
 use super::handle::Backend;
 use super::providers::Data;

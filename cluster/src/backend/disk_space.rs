@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytesize::{ByteSize, GIB};
 use greenroom_durable::inspect::{Sample, Statistics};
-use greenroom_protocols::host::WarningLimiter;
+use greenroom_resilience::unstable::WarningLimiter;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 

@@ -13,12 +13,13 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom::{Failure, SpawnError, System};
-use greenroom_protocols::host::{Retry, WarningLimiter};
+use greenroom_protocols::host::Retry;
 use greenroom_protocols::journal::{
     FileStorage, JournalError, JournalExt, JournalStore, RecordKey, Storage, StorageError,
     WriteBatch, WriteOp,
 };
 use greenroom_protocols::replicated_log::NodeName;
+use greenroom_resilience::unstable::WarningLimiter;
 use tokio::task::spawn_blocking;
 
 use crate::bootstrap::BOOTSTRAP_JOURNAL;

@@ -11,11 +11,12 @@ use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, System, codec};
 use greenroom_protocols::Membership;
 #[cfg(feature = "crdt")]
 use greenroom_protocols::crdt::VoterSource;
-use greenroom_protocols::host::{Retry, WarningLimiter};
+use greenroom_protocols::host::Retry;
 use greenroom_protocols::journal::{Journal, JournalExt, JournalStore, WriteBatch};
 use greenroom_protocols::replicated_log::{
     MemberKind, NodeName, ReplicatedLogBuilder, StateMachine, has_replica,
 };
+use greenroom_resilience::unstable::WarningLimiter;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};

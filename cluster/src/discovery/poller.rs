@@ -7,7 +7,7 @@ use std::time::Duration;
 use greenroom::remote::Node;
 use greenroom::{Actor, ActorResult, Context};
 use greenroom_protocols::Membership;
-use greenroom_protocols::host::WarningLimiter;
+use greenroom_resilience::unstable::WarningLimiter;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 

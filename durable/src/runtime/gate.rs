@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use greenroom_protocols::host::{Retry, WarningLimiter};
+use greenroom_protocols::host::Retry;
+use greenroom_resilience::unstable::WarningLimiter;
 use parking_lot::{Mutex, MutexGuard};
 use smol_str::SmolStr;
 use tokio::sync::oneshot;

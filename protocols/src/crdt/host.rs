@@ -10,13 +10,14 @@ use greenroom_machine::NodeName;
 use greenroom_protocols_core::crdt::replicator::{
     CrdtConsistency, Input, Output, Replicator, ReplicatorError,
 };
+use greenroom_resilience::unstable::WarningLimiter;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
 use super::any_value::{AnyKey, AnyOp, AnyValue};
 use super::voter_source::VoterSource;
 use crate::compact_encoding;
-use crate::host::{Driver, DriverMsg, Host, WarningLimiter};
+use crate::host::{Driver, DriverMsg, Host};
 use crate::journal::{Journal, JournalExt, WriteBatch};
 use crate::membership::{MemberChange, Membership, PeerGroup};
 

@@ -7,7 +7,6 @@ mod driver;
 pub(crate) mod retry;
 
 pub use driver::{Driver, DriverMsg, Host, QueryFn};
-pub use greenroom::remote::WarningLimiter;
 pub use greenroom_protocols_core::HealthTracker;
 pub use retry::Retry;
 

@@ -15,6 +15,7 @@ use greenroom_protocols_core::pbft::{
     Client, Config, Crypto, Digest, Event, InvokeError, MemberId, Output, PbftStatus, Record,
     Replica,
 };
+use greenroom_resilience::unstable::WarningLimiter;
 
 use super::config::{Group, PbftConfig};
 use super::error::{PbftError, StartError};
@@ -22,7 +23,7 @@ use super::host::{Counters, Member, MemberHost, MemberInput};
 use super::service::{AnyApplication, Application, decode_result};
 use crate::actor_factory::once;
 use crate::compact_encoding;
-use crate::host::{Driver, DriverMsg, WarningLimiter};
+use crate::host::{Driver, DriverMsg};
 use crate::journal::{Journal, JournalExt, WriteBatch};
 use crate::membership::{Membership, PeerGroup};
 use crate::replicated_log::StateMachine;

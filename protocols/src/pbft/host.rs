@@ -12,12 +12,13 @@ use greenroom_protocols_core::pbft::{
     Client, ClientInput, ClientOutput, Event, Input, InvokeError, MemberId, Message, Output,
     Record, Replica,
 };
+use greenroom_resilience::unstable::WarningLimiter;
 use serde::{Deserialize, Serialize};
 use tracing::{debug, error, info, warn};
 
 use super::service::AnyApplication;
 use crate::compact_encoding;
-use crate::host::{Driver, DriverMsg, Host, WarningLimiter};
+use crate::host::{Driver, DriverMsg, Host};
 use crate::journal::{Journal, JournalExt, WriteBatch};
 use crate::membership::PeerGroup;
 

@@ -13,10 +13,10 @@ use std::sync::Arc;
 use greenroom::codec::{self, CodecError};
 use greenroom::panic::catch_panic;
 use greenroom_protocols_core::pbft::Service;
+use greenroom_resilience::unstable::WarningLimiter;
 
 use super::error::PbftError;
 use super::host::{Counters, increment};
-use crate::host::WarningLimiter;
 use crate::replicated_log::{
     StateMachine, canonical_record, catch_codec_panic, decode_command, decode_state,
     encode_canonical_state,

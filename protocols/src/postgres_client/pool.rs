@@ -9,6 +9,7 @@ use deadpool::Runtime;
 use deadpool::managed::{Object, PoolError, QueueMode, Timeouts, WeakPool};
 use futures::FutureExt;
 use futures::future::try_join;
+use greenroom_resilience::unstable::WarningLimiter;
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
@@ -19,7 +20,7 @@ use super::connection::Connection;
 use super::connector::Connector;
 use super::placement::{Placement, Record, check_schema_privilege};
 use super::{Postgres, PostgresError};
-use crate::host::{Retry, WarningLimiter};
+use crate::host::Retry;
 
 /// How long a [detached](PostgresPool::detach_attempts) attempt waits for its turn. It bounds how
 /// many can be waiting.

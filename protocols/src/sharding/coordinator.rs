@@ -16,6 +16,7 @@ use greenroom_protocols_core::sharding::{
     Input, LeaseGrant, LeaseRenewal, Output, Pause, ShardCoordinator, ShardMap, ShardMapCommand,
     ShardMapError,
 };
+use greenroom_resilience::unstable::WarningLimiter;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::time::Instant;
@@ -23,7 +24,7 @@ use tokio::time::Instant;
 use super::routing::RoutingTable;
 use super::wall_clock::Reports;
 use crate::actor_factory::once;
-use crate::host::{Driver, DriverMsg, Host, Retry, WarningLimiter};
+use crate::host::{Driver, DriverMsg, Host, Retry};
 use crate::membership::MemberId;
 use crate::replicated_log::{
     KillOnDrop, Leadership, ProposeError, ReplicatedLog, ReplicatedLogExt, StateMachine,

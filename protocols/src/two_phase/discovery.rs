@@ -13,11 +13,11 @@ use greenroom::remote::{Node, RemoteMessage, ShareError};
 use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, Listing, ServiceKey, System};
 use greenroom_protocols_core::ConfigError;
 use greenroom_protocols_core::two_phase::Message;
+use greenroom_resilience::unstable::WarningLimiter;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::compact_encoding::Opaque;
-use crate::host::WarningLimiter;
 
 /// The name of a participant or coordinator. It identifies the endpoint's durable state, regardless
 /// of the node, and must be unique in the cluster. A coordinator's name ends with its journal ID.

@@ -11,6 +11,7 @@ use greenroom_protocols_core::two_phase::{
     BranchOutcome, Decision, Participant as Machine, ParticipantInput, ParticipantOutput,
     TwoPhaseConfig,
 };
+use greenroom_resilience::unstable::WarningLimiter;
 use tokio::time::sleep;
 
 use super::coordinator::drain_local_coordinators;
@@ -21,7 +22,7 @@ use super::discovery::{
 use super::recovery_supervisor::{Recover, RecoveryMsg, RecoverySupervisor};
 use super::resource_manager::{RawRecord, ResourceManager};
 use super::{NoVoteReason, TransactionId, Vote};
-use crate::host::{Driver, DriverMsg, Host, WarningLimiter};
+use crate::host::{Driver, DriverMsg, Host};
 use crate::lock::Locks;
 use crate::replicated_log::ReplicatedLog;
 use crate::statistics::{Sample, samples};

@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use greenroom::{ActorResult, Failure};
 use greenroom_protocols_core::two_phase::{BranchOutcome, Decision, PrepareInfo, Presumption};
+use greenroom_resilience::unstable::WarningLimiter;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -25,7 +26,6 @@ use super::discovery::EndpointName;
 use super::resource_manager::{RawLog, RawRecord, ResourceManager};
 use super::{NoVoteReason, ParticipantLog, ParticipantRecord, TransactionId, Vote};
 use crate::error_chain::format_chain;
-use crate::host::WarningLimiter;
 use crate::postgres_client::{Postgres, PostgresError, PostgresPool, PostgresTransaction};
 
 /// The number of connections reserved for phase two (commit or rollback). They are separate because

@@ -8,11 +8,12 @@ use greenroom::supervision::RestartType;
 use greenroom::{
     Actor, ActorRef, ActorResult, Context, Failure, Reply, SpawnError, StopReason, System,
 };
+use greenroom_resilience::unstable::WarningLimiter;
 use tokio::time::sleep;
 
 use super::discovery::{EndpointName, validate_name};
 use crate::actor_factory::once;
-use crate::host::{Driver, DriverMsg, Host, Retry, WarningLimiter};
+use crate::host::{Driver, DriverMsg, Host, Retry};
 use crate::journal::JournalError;
 use crate::lock::{HeldLock, Locks, acquire_unless_in_use, acquire_when_free};
 use crate::replicated_log::{ProposeError, ReplicatedLog};

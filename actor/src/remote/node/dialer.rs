@@ -7,6 +7,7 @@ use std::{fmt, io};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, Stream, StreamExt};
 use greenroom_machine::NodeName;
+use greenroom_resilience::unstable::WarningLimiter;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{ConnectError, HANDSHAKE_TIMEOUT, Node, Peer, Shared};
@@ -14,7 +15,6 @@ use crate::remote::association::command::{Dialer, LinkCommand};
 use crate::remote::connection::{Channel, Connection};
 use crate::remote::link::peer_state::PeerState;
 use crate::remote::transport::OpenedStream;
-use crate::remote::warning_limiter::WarningLimiter;
 
 /// The delay before the next resolved endpoint is dialed in parallel with the previous one, as
 /// recommended by RFC 8305 (Happy Eyeballs).

@@ -14,6 +14,7 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use greenroom_resilience::unstable::WarningLimiter;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
 
@@ -24,7 +25,6 @@ use crate::id::{ActorId, ActorPath};
 use crate::mailbox::{Envelope, RefusalReason, Refused, Reservation};
 use crate::refs::{ActorRef, AnyActor, Deliver, Undelivered, Watcher, WatcherId};
 use crate::remote::messages::remote_message::RemoteMessage;
-use crate::remote::warning_limiter::WarningLimiter;
 use crate::signal::{StopReason, Terminated};
 use crate::sync::Mutex;
 

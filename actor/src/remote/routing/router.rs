@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
+use greenroom_resilience::unstable::WarningLimiter;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
@@ -30,7 +31,6 @@ use crate::refs::{Watcher, WatcherId};
 use crate::remote::messages::remote_message::RemoteMessage;
 use crate::remote::messages::routed::{Routed, ShardedRefFn};
 use crate::remote::node::Node;
-use crate::remote::warning_limiter::WarningLimiter;
 use crate::runtime::SpawnError;
 use crate::signal::{StopReason, Terminated};
 use crate::sync::Mutex;

@@ -15,11 +15,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom_machine::NodeName;
+use greenroom_resilience::unstable::WarningLimiter;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::{IdentityError, TlsIdentity};
-use crate::remote::warning_limiter::WarningLimiter;
 
 /// The maximum size of a PEM file. A bundle of all public CAs takes about a quarter of it.
 const MAX_FILE_SIZE: u64 = 1 << 20;

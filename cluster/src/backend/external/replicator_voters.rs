@@ -17,9 +17,10 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use greenroom::{Failure, ShutdownPhase};
 use greenroom_protocols::crdt::{Crdt, CrdtConsistency, Data, Replicator, VoterSource};
-use greenroom_protocols::host::{Retry, WarningLimiter};
+use greenroom_protocols::host::Retry;
 use greenroom_protocols::replicated_log::NodeName;
 use greenroom_protocols::replicated_log::external::StoreError;
+use greenroom_resilience::unstable::WarningLimiter;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::future::{Either, select};
 use greenroom::System;
 use greenroom::codec::{self, CodecError};
+use greenroom_resilience::unstable::WarningLimiter;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
@@ -16,10 +17,9 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::store::{LogStore, Page, Position, StoreError};
-use crate::host::{Retry, WarningLimiter};
+use crate::host::Retry;
 use crate::replicated_log::any_state::{AnyRead, AnyState, AnyValue, StateType};
-use crate::replicated_log::{LeaderLease, ProposeError};
-use crate::replicated_log::{SnapshotReader, SnapshotWriter};
+use crate::replicated_log::{LeaderLease, ProposeError, SnapshotReader, SnapshotWriter};
 
 /// The most bytes of commands in one entry. etcd accepts requests of up to 1.5 MiB.
 pub(super) const MAX_BATCH_SIZE: usize = 1 << 20;

@@ -23,11 +23,12 @@ use greenroom::remote::{Node, ReconnectingRef};
 use greenroom::{DEFAULT_TIMEOUT, Failure};
 use greenroom_protocols_core::raft::GroupId;
 use greenroom_resilience::Deadline;
+use greenroom_resilience::unstable::WarningLimiter;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::server::{Payload, ProxyCall, Request};
-use crate::host::{Retry, WarningLimiter};
+use crate::host::Retry;
 use crate::replicated_log::error::ProposeError;
 use crate::replicated_log::handle::LEADER_WAIT_TIMEOUT;
 use crate::replicated_log::leader::lease::LeaderInfo;

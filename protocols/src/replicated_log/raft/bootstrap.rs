@@ -17,12 +17,12 @@ use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::{
     Configuration, GroupId, MemberKind, PersistentState, ReplicaId,
 };
+use greenroom_resilience::unstable::WarningLimiter;
 use tokio::time::{Instant, sleep};
 
 use super::rpc::{BootstrapState, ReplicaRpc};
 use super::transport::Resolver;
 use crate::compact_encoding::Opaque;
-use crate::host::WarningLimiter;
 use crate::replicated_log::error::StartError;
 
 /// The delay between two rounds of querying the other initial members.

@@ -12,11 +12,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use greenroom::{ActorResult, Failure, Reply};
 use greenroom_protocols_core::raft::{Input, Integrity, MemberKind, Raft};
+use greenroom_resilience::unstable::WarningLimiter;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::io::{Background, ReplicaContext, ReplicaHost};
-use crate::host::WarningLimiter;
 use crate::replicated_log::any_state::AnyState;
 use crate::replicated_log::error::ProposeError;
 use crate::replicated_log::raft::verification::VerificationConfig;

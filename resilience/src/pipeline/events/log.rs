@@ -1,11 +1,10 @@
 //! [`EventLogger`]: logs breaker transitions and budget exhaustion with `tracing`.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
+use parking_lot::Mutex;
 use tracing::level_filters::LevelFilter;
 
 use super::event::EventKind;
-use crate::rate_limit::{RateLimiter, RateLimiterConfig};
+use crate::warning_limiter::WarningLimiter;
 
 /// The rate limit for breaker transitions. Ten keyed breakers that open at once are all logged.
 const BREAKER_LINES_PER_SECOND: u32 = 10;
@@ -17,23 +16,15 @@ const BUDGET_LINES_PER_SECOND: u32 = 1;
 /// The logger of one pipeline. It is rate-limited so that a burst of events cannot flood the log.
 #[derive(Debug)]
 pub(super) struct EventLogger {
-    breaker: LogRateLimiter,
-    budget: LogRateLimiter,
-}
-
-/// A rate limiter for one category of log lines, with a count of lines suppressed since the last
-/// one written.
-#[derive(Debug)]
-struct LogRateLimiter {
-    limiter: RateLimiter,
-    suppressed: AtomicU64,
+    breaker: Mutex<WarningLimiter>,
+    budget: Mutex<WarningLimiter>,
 }
 
 impl EventLogger {
     pub(super) fn new() -> Self {
         Self {
-            breaker: LogRateLimiter::new(BREAKER_LINES_PER_SECOND),
-            budget: LogRateLimiter::new(BUDGET_LINES_PER_SECOND),
+            breaker: Mutex::new(WarningLimiter::per_second(BREAKER_LINES_PER_SECOND)),
+            budget: Mutex::new(WarningLimiter::per_second(BUDGET_LINES_PER_SECOND)),
         }
     }
 
@@ -50,7 +41,7 @@ impl EventLogger {
             | EventKind::BreakerForced { .. } => &self.breaker,
             _ => &self.budget,
         };
-        let Some(suppressed) = limiter.try_acquire() else {
+        let Some(suppressed) = limiter.lock().admit() else {
             return;
         };
 
@@ -63,25 +54,5 @@ impl EventLogger {
         } else {
             tracing::warn!(pipeline, suppressed, "{policy} {kind}");
         }
-    }
-}
-
-impl LogRateLimiter {
-    fn new(per_second: u32) -> Self {
-        let limiter = RateLimiter::new(&RateLimiterConfig::per_second(per_second));
-        Self {
-            limiter: limiter.expect("log rate limits are nonzero"),
-            suppressed: AtomicU64::new(0),
-        }
-    }
-
-    /// Returns the number of lines suppressed since the last one written, or `None` if this line
-    /// must be suppressed too.
-    fn try_acquire(&self) -> Option<u64> {
-        if self.limiter.try_acquire(1).is_err() {
-            self.suppressed.fetch_add(1, Ordering::Relaxed);
-            return None;
-        }
-        Some(self.suppressed.swap(0, Ordering::Relaxed))
     }
 }

@@ -14,13 +14,21 @@ const DEFAULT_INTERVAL: Duration = Duration::from_secs(30);
 /// peer controls the keys.
 const MAX_KEYS: usize = 128;
 
-/// A rate limiter for a repeated warning, which admits one per interval for each key `K`. Default:
-/// one per 30 s.
+/// A rate limiter for a repeated warning, which admits a fixed number per interval for each key
+/// `K`. Default: one per 30 s.
 #[derive(Debug)]
 pub struct WarningLimiter<K = ()> {
     interval: Duration,
-    admitted_at: BTreeMap<K, Instant>,
+    lines_per_interval: u32,
+    windows: BTreeMap<K, Window>,
     suppressed: u64,
+}
+
+/// The current interval of one key, which its first warning starts.
+#[derive(Debug)]
+struct Window {
+    start: Instant,
+    lines: u32,
 }
 
 impl<K> WarningLimiter<K> {
@@ -29,8 +37,19 @@ impl<K> WarningLimiter<K> {
     pub const fn new(interval: Duration) -> Self {
         Self {
             interval,
-            admitted_at: BTreeMap::new(),
+            lines_per_interval: 1,
+            windows: BTreeMap::new(),
             suppressed: 0,
+        }
+    }
+
+    /// Creates a limiter that admits `lines` warnings per second, for events that are each worth a
+    /// line unless they come in a flood.
+    #[must_use]
+    pub fn per_second(lines: u32) -> Self {
+        Self {
+            lines_per_interval: lines,
+            ..Self::new(Duration::from_secs(1))
         }
     }
 
@@ -38,7 +57,7 @@ impl<K> WarningLimiter<K> {
     /// which case the caller usually logs that the problem has ended.
     pub fn reset(&mut self) -> bool {
         self.suppressed = 0;
-        !mem::take(&mut self.admitted_at).is_empty()
+        !mem::take(&mut self.windows).is_empty()
     }
 }
 
@@ -47,14 +66,23 @@ impl<K: Ord> WarningLimiter<K> {
     /// warnings, of any key, were suppressed since the last admitted one.
     pub fn admit_key(&mut self, key: K) -> Option<u64> {
         let now = Instant::now();
-        self.admitted_at.retain(|_, at| now - *at < self.interval);
+        self.windows
+            .retain(|_, window| now - window.start < self.interval);
 
-        if self.admitted_at.len() >= MAX_KEYS || self.admitted_at.contains_key(&key) {
+        let has_room = match self.windows.get(&key) {
+            Some(window) => window.lines < self.lines_per_interval,
+            None => self.windows.len() < MAX_KEYS,
+        };
+        if !has_room {
             self.suppressed += 1;
             return None;
         }
 
-        self.admitted_at.insert(key, now);
+        let window = self.windows.entry(key).or_insert(Window {
+            start: now,
+            lines: 0,
+        });
+        window.lines += 1;
         Some(mem::take(&mut self.suppressed))
     }
 }
@@ -63,7 +91,11 @@ impl WarningLimiter {
     /// Suppresses warnings for one interval from now, for a wait that is normal at first.
     #[must_use]
     pub fn delayed(mut self) -> Self {
-        self.admitted_at.insert((), Instant::now());
+        let exhausted = Window {
+            start: Instant::now(),
+            lines: self.lines_per_interval,
+        };
+        self.windows.insert((), exhausted);
         self
     }
 
@@ -98,6 +130,16 @@ mod tests {
 
         sleep(DEFAULT_INTERVAL).await;
         assert_eq!(warnings.admit_key(0), Some(1_000 - MAX_KEYS as u64));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn burst_is_suppressed_and_counted_in_the_next_window() {
+        let mut warnings = WarningLimiter::per_second(10);
+        assert_eq!((0..100).filter_map(|_| warnings.admit()).count(), 10);
+
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(warnings.admit(), Some(90));
+        assert_eq!(warnings.admit(), Some(0));
     }
 
     #[tokio::test(start_paused = true)]
