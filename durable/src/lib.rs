@@ -15,6 +15,9 @@
 
 // The actors have the name under which users know them, also in the links of the docs.
 extern crate greenroom_actor as greenroom;
+// For `tests/test_store.rs`, which is also compiled outside this crate.
+#[cfg(test)]
+extern crate self as greenroom_durable;
 
 mod admission;
 mod attempt;

@@ -154,7 +154,7 @@ struct Run {
 
 impl Run {
     fn new(seed: u64) -> Self {
-        let partitions = Partitions::new(&FaultyStore::new(seed), SHARDS);
+        let partitions = Partitions::new(&FaultyStore::with_seed(seed), SHARDS);
         let max_backlog = if seed % 2 == 1 { 10 } else { 100 };
         Self {
             rng: SeededRng::new(!seed),

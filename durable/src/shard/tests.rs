@@ -15,7 +15,8 @@ use super::tail::feed_entries;
 use crate::partitions::Partitions;
 use crate::store::records::{Address, Destination, FeedEntry, Position, Queued};
 use crate::store::{Owner, ShardWrite, TAIL};
-use crate::tests::faulty_store::{FaultyStore, SHARDS, StoredShard, size_of_call};
+use crate::tests::faulty_store::{FaultyStore, SHARDS, size_of_call};
+use crate::tests::test_store::StoredShard;
 
 /// The size of about three commits.
 const MAX_SIZE: usize = 600;
@@ -165,7 +166,7 @@ struct Run {
 
 impl Run {
     fn new(seed: u64) -> Self {
-        let partitions = Partitions::new(&FaultyStore::new(seed), SHARDS);
+        let partitions = Partitions::new(&FaultyStore::with_seed(seed), SHARDS);
         let shard = |number| ModelShard {
             partition: partitions.of_shard(number),
             ..ModelShard::default()

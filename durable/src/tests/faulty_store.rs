@@ -1,6 +1,6 @@
 //! [`FaultyStore`]: an entity store in memory that does whatever its contract allows.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,15 +10,19 @@ use greenroom_sim::Coverage;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
+use super::test_store::{Hooks, MemoryStore, StoreCall, StoredShard, TestStore};
 use crate::store::records::{Destination, Position, Queued, ShardKey, decode};
 use crate::store::task_records::TaskKey;
-use crate::store::{EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture};
+use crate::store::{Page, ShardWrite};
 
 /// The number of shards. Each half of them is a partition.
 pub(crate) const SHARDS: u32 = 4;
 
 /// Small, so that commits fill a write and a snapshot has several parts.
 const MAX_WRITE_SIZE: usize = 4_096;
+
+/// The token of the process that fences the one under test.
+const OTHER_PROCESS: u64 = u64::MAX;
 
 /// What goes wrong, besides delays.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,63 +37,19 @@ pub(super) enum Faults {
     WriteOutage,
 }
 
-/// The records of one shard.
-#[derive(Debug, Default)]
-pub(crate) struct StoredShard {
-    pub(crate) sequence: u64,
-    pub(crate) records: BTreeMap<Vec<u8>, Vec<u8>>,
-    writes: Vec<ShardWrite>,
-}
+/// Returns the number of messages, timers and records of parked ones in `shard`.
+fn undelivered(shard: &StoredShard) -> usize {
+    let queue = ShardKey::queue_from(Position::first_at(0));
+    let entries = shard
+        .records
+        .range(queue)
+        .map(|(_, value)| decode::<Queued>(value));
+    let messages = entries.filter(|entry| match entry {
+        Ok(Queued::Message { to, .. }) => to.destination != Destination::Cleanup,
+        _ => false,
+    });
 
-impl StoredShard {
-    /// Applies `write`, which must be the next one or an exact repeat of an earlier one.
-    pub(crate) fn apply(&mut self, write: &ShardWrite) {
-        if let Some(earlier) = self.writes.get(write.sequence as usize - 1) {
-            assert_eq!(write, earlier, "a repeated write must not change");
-            return;
-        }
-        assert_eq!(write.sequence, self.sequence + 1, "writes must have no gap");
-
-        for keys in &write.deleted_ranges {
-            self.records.retain(|key, _| !keys.contains(key));
-        }
-        for (key, value) in write.changes.clone() {
-            match value {
-                Some(value) => self.records.insert(key, value),
-                None => self.records.remove(&key),
-            };
-        }
-        for (key, value) in write.inserts.clone() {
-            assert_eq!(
-                self.records.insert(key, value),
-                None,
-                "an inserted key must be new"
-            );
-        }
-        if !write.appended.is_empty() {
-            self.records
-                .entry(Vec::new())
-                .or_default()
-                .extend(&write.appended);
-        }
-
-        self.sequence = write.sequence;
-        self.writes.push(write.clone());
-    }
-
-    fn undelivered(&self) -> usize {
-        let queue = ShardKey::queue_from(Position::first_at(0));
-        let entries = self
-            .records
-            .range(queue)
-            .map(|(_, value)| decode::<Queued>(value));
-        let messages = entries.filter(|entry| match entry {
-            Ok(Queued::Message { to, .. }) => to.destination != Destination::Cleanup,
-            _ => false,
-        });
-
-        messages.count() + self.records.range(ShardKey::parked()).count()
-    }
+    messages.count() + shard.records.range(ShardKey::parked()).count()
 }
 
 /// Returns the size of a call with `writes`, as [`EntityStore::max_write_size`] defines it.
@@ -110,25 +70,27 @@ pub(crate) fn size_of_call(writes: &[Arc<ShardWrite>]) -> usize {
     size
 }
 
-/// A store for one entity type.
+/// A store in memory with random faults.
+pub(crate) type FaultyStore = TestStore<RandomFaults>;
+
 #[derive(Debug)]
-pub(crate) struct FaultyStore {
-    contents: Mutex<Contents>,
+pub(crate) struct RandomFaults {
+    memory: Arc<MemoryStore>,
+    dice: Mutex<Dice>,
     can_pipeline: bool,
 }
 
+/// What decides the faults, and what they have led to.
 #[derive(Debug)]
-struct Contents {
+struct Dice {
     rng: SeededRng,
     faults: Faults,
-    owners: BTreeMap<u32, Owner>,
-    shards: BTreeMap<u32, StoredShard>,
     /// The keys that any applied write has inserted.
     written_keys: BTreeSet<Vec<u8>>,
     coverage: Coverage,
 }
 
-impl Contents {
+impl Dice {
     /// Returns whether the fault `name` happens now, and counts it.
     fn happens(&mut self, name: &'static str, probability: f64) -> bool {
         let is_random = matches!(self.faults, Faults::Errors | Faults::ErrorsAndFencing);
@@ -143,129 +105,115 @@ impl Contents {
         Duration::from_millis(self.rng.random_below(limit))
     }
 
-    fn claim(&mut self, shard: u32, owner: Owner) -> u64 {
-        self.owners.insert(shard, owner);
-        self.shards.entry(shard).or_default().sequence
-    }
-
-    fn write(&mut self, write: &ShardWrite) -> Result<(), Rejection> {
+    /// Sometimes fences `write`, and checks and counts what `shard` will then do with it.
+    fn precede_write(&mut self, shard: &mut StoredShard, write: &ShardWrite) {
         // To fence a repeat leaves the owner without the answer to a write that has taken effect.
-        let stored = self.shards[&write.shard].sequence;
-        let is_repeat = stored >= write.sequence;
+        let is_repeat = shard.sequence >= write.sequence;
         let probability = if is_repeat { 0.3 } else { 0.02 };
         if self.faults == Faults::ErrorsAndFencing && self.happens("fenced write", probability) {
-            self.owners.remove(&write.shard);
+            fence(shard);
+        }
+        if shard.owner != Some(write.owner) {
+            return;
         }
 
-        if self.owners.get(&write.shard) != Some(&write.owner) {
-            return Err(Rejection::Fenced(write.owner.epoch));
-        }
-
-        let is_early = write.sequence > stored + 1;
+        let is_early = write.sequence > shard.sequence + 1;
         self.coverage.add("overtaking write", u64::from(is_early));
         if is_early {
-            return Err(Rejection::Gap(stored));
+            return;
         }
 
         self.coverage.add("repeated write", u64::from(is_repeat));
         self.written_keys
             .extend(write.inserts.iter().map(|(key, _)| key.clone()));
-        self.shards.entry(write.shard).or_default().apply(write);
-        Ok(())
+
+        // The store ignores a repeat, whereas this also checks that it has not changed.
+        shard.apply(write);
     }
 
-    /// Returns a page that has at least `min_len` records, unless it is complete.
-    fn read(&mut self, scan: &Scan, min_len: usize) -> Page {
-        let is_short = self.happens("short page", 0.3);
-        let limit = if is_short {
-            scan.limit.min(min_len + self.rng.random_below(3) as usize)
-        } else {
-            scan.limit
-        };
-
-        let shard = self.shards.entry(scan.shard).or_default();
-        let records = shard.records.range(scan.keys.start.clone()..);
-        let records = records.take_while(|(key, _)| **key < scan.keys.end);
-        let mut records = records.map(|(key, value)| (key.clone(), value.clone()));
-
-        Page {
-            sequence: shard.sequence,
-            records: records.by_ref().take(limit).collect(),
-            has_more: records.next().is_some(),
+    /// Sometimes shortens `page`, to no fewer than `min_len` records.
+    fn shorten(&mut self, page: &mut Page, min_len: usize) {
+        if self.happens("short page", 0.3) {
+            let len = min_len + self.rng.random_below(3) as usize;
+            page.has_more |= page.records.len() > len;
+            page.records.truncate(len);
         }
     }
 }
 
+/// Claims `shard` as another process with the same epoch would.
+fn fence(shard: &mut StoredShard) {
+    if let Some(owner) = &mut shard.owner {
+        owner.token = OTHER_PROCESS;
+    }
+}
+
 impl FaultyStore {
-    pub(crate) fn new(seed: u64) -> Self {
-        let contents = Mutex::new(Contents {
+    pub(crate) fn with_seed(seed: u64) -> Self {
+        let memory = Arc::new(MemoryStore::default());
+        let dice = Dice {
             rng: SeededRng::new(seed),
             faults: Faults::None,
-            owners: BTreeMap::new(),
-            shards: BTreeMap::new(),
             written_keys: BTreeSet::new(),
             coverage: Coverage::default(),
-        });
+        };
 
-        Self {
-            contents,
+        let hooks = RandomFaults {
+            memory: Arc::clone(&memory),
+            dice: Mutex::new(dice),
             can_pipeline: seed % 2 == 1,
-        }
+        };
+        Self::new(memory, hooks)
     }
 
     pub(super) fn set_faults(&self, faults: Faults) {
-        self.contents.lock().faults = faults;
+        self.hooks.dice.lock().faults = faults;
     }
 
     /// Rejects the further writes of all current owners.
     pub(super) fn fence(&self) {
-        self.contents.lock().owners.clear();
+        self.map_shards(fence);
     }
 
     /// Returns whether `key` has been inserted, even if it was deleted since.
     pub(super) fn has_written(&self, key: &[u8]) -> bool {
-        self.contents.lock().written_keys.contains(key)
+        self.hooks.dice.lock().written_keys.contains(key)
     }
 
     /// Returns the number of stored messages, timers and records of parked ones.
     pub(super) fn undelivered(&self) -> usize {
-        let contents = self.contents.lock();
-        contents.shards.values().map(StoredShard::undelivered).sum()
+        self.map_shards(|shard| undelivered(shard)).iter().sum()
     }
 
     /// Returns the number of stored tasks and records of failing ones.
     pub(super) fn task_records(&self) -> usize {
-        let contents = self.contents.lock();
         let ranges = [TaskKey::all(), TaskKey::failing()];
+        let is_task = |key: &&Vec<u8>| ranges.iter().any(|range| range.contains(*key));
 
-        let shards = contents.shards.values();
-        let keys = shards.flat_map(|shard| shard.records.keys());
-        keys.filter(|key| ranges.iter().any(|range| range.contains(*key)))
-            .count()
+        let counts = self.map_shards(|shard| shard.records.keys().filter(is_task).count());
+        counts.iter().sum()
     }
 
     /// Returns how often each fault has happened.
     pub(super) fn coverage(&self) -> Coverage {
-        self.contents.lock().coverage.clone()
+        self.hooks.dice.lock().coverage.clone()
     }
 
-    fn call<'a, T: Send + 'a>(
-        &'a self,
-        answer: impl FnOnce(&mut Contents) -> Vec<T> + Send + 'a,
-    ) -> StoreFuture<'a, T> {
-        Box::pin(async move {
-            self.transmit("lost request").await?;
-            let results = answer(&mut self.contents.lock());
-            self.transmit("lost response").await?;
-            Ok(results)
-        })
+    fn map_shards<T>(&self, action: impl Fn(&mut StoredShard) -> T) -> Vec<T> {
+        let mut types = self.hooks.memory.types.lock();
+        let shards = types
+            .values_mut()
+            .flat_map(|stored| stored.shards.values_mut());
+        shards.map(action).collect()
     }
+}
 
+impl RandomFaults {
     async fn transmit(&self, fault: &'static str) -> Result<(), StorageError> {
-        let delay = self.contents.lock().delay();
+        let delay = self.dice.lock().delay();
         sleep(delay).await;
 
-        let is_lost = self.contents.lock().happens(fault, 0.03);
+        let is_lost = self.dice.lock().happens(fault, 0.03);
         if is_lost {
             return Err(StorageError::new(fault));
         }
@@ -273,10 +221,8 @@ impl FaultyStore {
     }
 }
 
-impl EntityStore for FaultyStore {
-    fn max_write_size(&self) -> usize {
-        MAX_WRITE_SIZE
-    }
+impl Hooks for RandomFaults {
+    const MAX_WRITE_SIZE: Option<usize> = Some(MAX_WRITE_SIZE);
 
     fn can_pipeline(&self) -> bool {
         self.can_pipeline
@@ -286,38 +232,32 @@ impl EntityStore for FaultyStore {
         usize::from(shard >= SHARDS / 2)
     }
 
-    fn claim<'a>(
-        &'a self,
-        _: &'a str,
-        _: u32,
-        claims: &'a [(u32, Owner)],
-    ) -> StoreFuture<'a, Result<u64, Rejection>> {
-        self.call(move |contents| {
-            let claims = claims.iter().copied();
-            let results = claims.map(|(shard, owner)| Ok(contents.claim(shard, owner)));
-            results.collect()
-        })
-    }
+    async fn before(&self, call: StoreCall<'_>) -> Result<(), StorageError> {
+        let StoreCall::Write(writes) = call else {
+            return self.transmit("lost request").await;
+        };
 
-    fn write<'a>(
-        &'a self,
-        writes: &'a [Arc<ShardWrite>],
-    ) -> StoreFuture<'a, Result<(), Rejection>> {
         let size = size_of_call(writes);
         assert!(size <= MAX_WRITE_SIZE, "a call has {size} bytes");
-
-        if self.contents.lock().faults == Faults::WriteOutage {
-            return Box::pin(async { Err(StorageError::new("outage")) });
+        if self.dice.lock().faults == Faults::WriteOutage {
+            return Err(StorageError::new("outage"));
         }
 
-        self.call(move |contents| writes.iter().map(|write| contents.write(write)).collect())
+        self.transmit("lost request").await?;
+        for write in writes {
+            let precede = |shard: &mut _| self.dice.lock().precede_write(shard, write);
+            self.memory
+                .with_shard(&write.entity_type, write.shard, precede);
+        }
+        Ok(())
     }
 
-    fn read<'a>(&'a self, _: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page> {
-        self.call(move |contents| {
-            let scans = scans.iter().enumerate();
-            let pages = scans.map(|(index, scan)| contents.read(scan, usize::from(index == 0)));
-            pages.collect()
-        })
+    async fn after(&self, _: StoreCall<'_>, pages: &mut [Page]) -> Result<(), StorageError> {
+        // Only the first page must make progress.
+        for (index, page) in pages.iter_mut().enumerate() {
+            self.dice.lock().shorten(page, usize::from(index == 0));
+        }
+
+        self.transmit("lost response").await
     }
 }

@@ -9,6 +9,8 @@ mod messages;
 mod node;
 mod recorder;
 mod tasks;
+#[allow(dead_code, reason = "shared with another test target")]
+pub(crate) mod test_store;
 mod timers;
 mod worker;
 mod writes;

@@ -128,7 +128,7 @@ async fn start_sharding(system: &System) -> Sharding {
 impl TestNode {
     /// Starts the node, waits until its entities answer, and then turns the faults on.
     async fn start(system: &System, seed: u64, config: DurableConfig) -> Self {
-        let store = Arc::new(FaultyStore::new(seed));
+        let store = Arc::new(FaultyStore::with_seed(seed));
         let runtime = start_runtime(system, &store).await;
 
         let recorder = Recorder::default();

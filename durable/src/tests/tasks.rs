@@ -150,7 +150,7 @@ fn random_command(rng: &mut SeededRng, id: u64) -> Command {
 
 /// Makes random calls under `faults`, waits for all tasks, and returns the log of each entity.
 async fn play(system: &System, seed: u64, faults: Faults, worker: Worker) -> Vec<Vec<Entry>> {
-    let store = Arc::new(FaultyStore::new(seed));
+    let store = Arc::new(FaultyStore::with_seed(seed));
     let runtime = start_runtime(system, &store).await;
 
     // With few slots, tasks also wait in the store.

@@ -24,7 +24,7 @@ use tokio::time::{sleep, timeout};
 use tower::ServiceExt;
 
 use crate::bank::{Bank, NORTH, SOUTH};
-use crate::entities::custom_store::CustomStore;
+use crate::test_store::MemoryStore;
 
 /// Long enough for every state that the test checks to be reached.
 const SETTLE_TIME: Duration = Duration::from_secs(30);
@@ -39,7 +39,7 @@ async fn start_stuck_saga(system: &System, sharding: &Sharding) -> Sagas<u8> {
         .compensatable("flight", ["hotel"], refused, unknown);
 
     let definition = definition.build().expect("the definition is valid");
-    let runtime = EntityRuntime::new(system, sharding, Arc::new(CustomStore::default()));
+    let runtime = EntityRuntime::new(system, sharding, Arc::new(MemoryStore::default()));
     let sagas = Sagas::open(&runtime, "trips", definition).await;
     let sagas = sagas.expect("the sagas open");
     let run = timeout(SETTLE_TIME, sagas.run("ann's", 1)).await;

@@ -24,3 +24,5 @@ mod operations;
 mod replicas;
 mod saga;
 mod stored_values;
+#[path = "../../src/tests/test_store.rs"]
+mod test_store;

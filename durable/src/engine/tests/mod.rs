@@ -74,7 +74,7 @@ impl Run {
             .max_running_tasks(MAX_RUNNING_TASKS)
             .task_retention(Duration::from_millis(100));
         // Whether it pipelines depends on the seed.
-        let store = FaultyStore::new(seed);
+        let store = FaultyStore::with_seed(seed);
         let settings = Settings::new("a", config, &store, &Partitions::new(&store, SHARDS));
 
         let mut kinds = KINDS.map(TaskKind::new);

@@ -13,7 +13,8 @@ use crate::shard::state::{Ownership, Waiter};
 use crate::store::records::{MessageId, Position, ShardKey};
 use crate::store::task_records::TaskKey;
 use crate::store::{Owner, Page, Rejection, ShardWrite, TAIL};
-use crate::tests::faulty_store::{SHARDS, StoredShard};
+use crate::tests::faulty_store::SHARDS;
+use crate::tests::test_store::StoredShard;
 use crate::wire::Refusal;
 
 /// The first byte of the key that each commit adds. No record of the engine has it.

@@ -1,4 +1,4 @@
-//! [`CustomStore`]: an `EntityStore` that is implemented outside the crate.
+//! Entities on an `EntityStore` that is implemented outside the crate.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -7,190 +7,30 @@ use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::testkit;
-use greenroom_durable::store::{
-    EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture, run_conformance_suite,
-};
+use greenroom_durable::store::{EntityStore, Owner, ShardWrite, run_conformance_suite};
 use greenroom_durable::{
     DurableConfig, EntityContext, EntityRuntime, FeedItem, Projection, entity,
 };
-use greenroom_protocols::journal::{MemoryDisk, StorageError};
+use greenroom_protocols::journal::MemoryDisk;
 use greenroom_protocols::sharding::{Sharding, ShardingConfig};
 use greenroom_support::logs::{Filter, Logs};
 use greenroom_support::wait::eventually;
-use parking_lot::Mutex;
 use tokio::time::sleep;
 use tracing::Level;
 
 use super::{Sum, SumCalls as _, start_log_on, start_runtime, start_sharded_runtime};
 use crate::replicas::start_sole_node;
-
-/// An entity store in memory.
-#[derive(Debug, Default)]
-pub(crate) struct CustomStore {
-    types: Mutex<BTreeMap<String, EntityType>>,
-    is_down: bool,
-}
-
-#[derive(Debug, Clone, Default)]
-struct EntityType {
-    shard_count: Option<u32>,
-    shards: BTreeMap<u32, Shard>,
-}
-
-#[derive(Debug, Clone, Default)]
-struct Shard {
-    owner: Option<Owner>,
-    sequence: u64,
-    records: BTreeMap<Vec<u8>, Vec<u8>>,
-}
-
-impl CustomStore {
-    /// Returns the records of all shards. Each key starts with the name of its entity type.
-    pub(crate) fn records(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
-        let mut records = BTreeMap::new();
-        for (name, entity_type) in &*self.types.lock() {
-            for (key, value) in entity_type.shards.values().flat_map(|shard| &shard.records) {
-                records.insert([name.as_bytes(), key].concat(), value.clone());
-            }
-        }
-
-        records
-    }
-
-    /// Returns a store whose calls all fail.
-    pub(crate) fn down() -> Self {
-        Self {
-            is_down: true,
-            ..Self::default()
-        }
-    }
-
-    fn answer<'a, Q, T: Send + 'static>(
-        &self,
-        entity_type: impl Fn(&'a Q) -> &'a str,
-        requests: &'a [Q],
-        answer: impl Fn(&mut EntityType, &Q) -> T,
-    ) -> StoreFuture<'static, T> {
-        let mut types = self.types.lock();
-        let answer = |request| {
-            answer(
-                types.entry(entity_type(request).to_owned()).or_default(),
-                request,
-            )
-        };
-        Box::pin(ready(match self.is_down {
-            true => Err(StorageError::new("the store is down")),
-            false => Ok(requests.iter().map(answer).collect()),
-        }))
-    }
-}
-
-impl EntityStore for CustomStore {
-    fn max_write_size(&self) -> usize {
-        1 << 20
-    }
-
-    fn claim<'a>(
-        &'a self,
-        entity_type: &'a str,
-        shard_count: u32,
-        claims: &'a [(u32, Owner)],
-    ) -> StoreFuture<'a, Result<u64, Rejection>> {
-        self.answer(
-            |_| entity_type,
-            claims,
-            |stored, &(shard, owner)| {
-                let count = *stored.shard_count.get_or_insert(shard_count);
-                if count != shard_count {
-                    return Err(Rejection::ShardCount(count));
-                }
-
-                let shard = stored.shards.entry(shard).or_default();
-                if let Some(other) = shard.owner.filter(|current| current.epoch > owner.epoch) {
-                    return Err(Rejection::Fenced(other.epoch));
-                }
-
-                shard.owner = Some(owner);
-                Ok(shard.sequence)
-            },
-        )
-    }
-
-    fn write<'a>(
-        &'a self,
-        writes: &'a [Arc<ShardWrite>],
-    ) -> StoreFuture<'a, Result<(), Rejection>> {
-        self.answer(
-            |write: &Arc<ShardWrite>| &write.entity_type,
-            writes,
-            |stored, write| {
-                let shard = stored.shards.entry(write.shard).or_default();
-                if shard.owner != Some(write.owner) {
-                    return Err(Rejection::Fenced(shard.owner.unwrap_or_default().epoch));
-                }
-
-                match write.sequence.saturating_sub(shard.sequence) {
-                    0 => return Ok(()),
-                    1 => shard.sequence += 1,
-                    _ => return Err(Rejection::Gap(shard.sequence)),
-                }
-
-                for keys in &write.deleted_ranges {
-                    shard.records.retain(|key, _| !keys.contains(key));
-                }
-
-                for (key, value) in write.changes.clone() {
-                    match value {
-                        Some(value) => shard.records.insert(key, value),
-                        None => shard.records.remove(&key),
-                    };
-                }
-
-                shard.records.extend(write.inserts.clone());
-                if !write.appended.is_empty() {
-                    shard
-                        .records
-                        .entry(Vec::new())
-                        .or_default()
-                        .extend(&write.appended);
-                }
-
-                Ok(())
-            },
-        )
-    }
-
-    fn read<'a>(&'a self, entity_type: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page> {
-        self.answer(
-            |_| entity_type,
-            scans,
-            |stored, scan| {
-                let shard = stored.shards.entry(scan.shard).or_default();
-                let records = shard
-                    .records
-                    .iter()
-                    .filter(|record| scan.keys.contains(record.0));
-
-                let mut records = records.map(|(key, value)| (key.clone(), value.clone()));
-                Page {
-                    sequence: shard.sequence,
-                    records: records.by_ref().take(scan.limit).collect(),
-                    has_more: records.next().is_some(),
-                }
-            },
-        )
-    }
-}
+use crate::test_store::MemoryStore;
 
 #[test]
 fn custom_store_passes_conformance_suite() {
     testkit::run(1, async |_| {
-        run_conformance_suite(&CustomStore::default()).await;
+        run_conformance_suite(&MemoryStore::default()).await;
     });
 }
 
 /// Stores five events of the entity `ann`, and waits until it is passivated.
-async fn five_events(system: &System, store: Arc<CustomStore>) -> EntityRuntime {
+async fn five_events(system: &System, store: Arc<MemoryStore>) -> EntityRuntime {
     let runtime = start_runtime(system, store).await;
     let config = DurableConfig::default().passivate_after(Duration::from_secs(1));
     let sums = runtime.start(config, |_| Sum).await;
@@ -205,7 +45,7 @@ async fn five_events(system: &System, store: Arc<CustomStore>) -> EntityRuntime 
 }
 
 /// Removes the third event of `ann`, or else its row of the feed. Both keys end with its number.
-fn lose_third(store: &CustomStore, is_event: bool) {
+fn lose_third(store: &MemoryStore, is_event: bool) {
     let mut types = store.types.lock();
     let shard = types
         .get_mut("sums")
@@ -219,7 +59,7 @@ fn lose_third(store: &CustomStore, is_event: bool) {
 #[test]
 fn missing_event_is_reported_with_its_number() {
     testkit::run(1, async |system| {
-        let store = Arc::new(CustomStore::default());
+        let store = Arc::new(MemoryStore::default());
         let sums = five_events(&system, store.clone()).await.entities::<Sum>();
         lose_third(&store, true);
         let error = sums.get("ann").add(1).await.unwrap_err().to_string();
@@ -234,7 +74,7 @@ fn projection_does_not_skip_a_missing_record() {
         (false, "item 2 of the feed is missing"),
     ] {
         testkit::run(1, async |system| {
-            let store = Arc::new(CustomStore::default());
+            let store = Arc::new(MemoryStore::default());
             let runtime = five_events(&system, store.clone()).await;
             lose_third(&store, is_event);
 
@@ -257,7 +97,7 @@ fn later_owner_in_the_store_is_an_error_only_while_the_node_has_a_lease() {
     let error = ["cannot open a shard", "another owner"];
 
     testkit::run(1, async |system| {
-        let store = Arc::new(CustomStore::default());
+        let store = Arc::new(MemoryStore::default());
         let later = Owner {
             epoch: 99,
             token: 0,
@@ -288,7 +128,7 @@ fn later_owner_in_the_store_is_an_error_only_while_the_node_has_a_lease() {
 #[test]
 fn empty_shards_stay_empty_if_another_one_has_a_newer_format() {
     testkit::run(1, async |system| {
-        let store = Arc::new(CustomStore::default());
+        let store = Arc::new(MemoryStore::default());
         store
             .claim("sums", 8, &[(5, Owner::default())])
             .await
@@ -331,7 +171,7 @@ fn shard_in_another_format_is_refused_and_keeps_its_records() {
         (vec![0], vec![99, 0, 0]),
     ] {
         testkit::run(1, async |system| {
-            let store = Arc::new(CustomStore::default());
+            let store = Arc::new(MemoryStore::default());
             let claims = [(0, Owner::default())];
             assert_eq!(store.claim("sums", 1, &claims).await.unwrap(), [Ok(0)]);
 
@@ -383,7 +223,7 @@ impl Sender {
 
 #[test]
 fn new_messages_arrive_if_the_sender_is_restored_or_its_clock_is_behind() {
-    let store = Arc::new(CustomStore::default());
+    let store = Arc::new(MemoryStore::default());
     // The clock of each run starts at the same time.
     let run = |minutes: u64, amount| {
         testkit::run(amount, async |system| {
@@ -409,7 +249,7 @@ fn new_messages_arrive_if_the_sender_is_restored_or_its_clock_is_behind() {
 #[test]
 fn replies_are_deleted_once_a_later_call_says_that_they_have_arrived() {
     testkit::run(1, async |system| {
-        let store = Arc::new(CustomStore::default());
+        let store = Arc::new(MemoryStore::default());
         let runtime = start_runtime(&system, store.clone()).await;
         let sums = runtime.start(DurableConfig::default(), |_| Sum).await;
         let sum = sums.unwrap().get("ann");

@@ -8,8 +8,8 @@ use greenroom_durable::saga::{SagaConfig, SagaDefinition, Sagas, SagasExt, StepC
 use greenroom_durable::{DurableConfig, EntityContext, FeedItem, Projection, entity};
 use tokio::time::sleep;
 
-use super::custom_store::CustomStore;
 use super::{Sum, SumCalls as _, start_sharded_runtime};
+use crate::test_store::MemoryStore;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const CARTS_PER_ROUND: usize = 20;
@@ -35,7 +35,7 @@ impl Cart {
 #[test]
 fn only_one_small_record_remains_of_a_deleted_entity() {
     testkit::run(1, async |system| {
-        let store = Arc::new(CustomStore::default());
+        let store = Arc::new(MemoryStore::default());
         let runtime = start_sharded_runtime(&system, store.clone(), 2).await;
         let config = DurableConfig::default()
             .event_retention(MINUTE)
@@ -98,7 +98,7 @@ fn only_one_small_record_remains_of_a_deleted_entity() {
 #[test]
 fn record_of_a_sender_is_removed_again_while_its_recipient_stays_in_memory() {
     testkit::run(1, async |system| {
-        let store = Arc::new(CustomStore::default());
+        let store = Arc::new(MemoryStore::default());
         let runtime = start_sharded_runtime(&system, store.clone(), 1).await;
         let config = DurableConfig::default()
             .request_retention(MINUTE)

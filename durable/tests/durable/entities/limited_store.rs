@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom_durable::inspect::Statistics;
-use greenroom_durable::store::{
-    EntityStore, Owner, Page, Rejection, ReplicatedEntityStore, Scan, ShardWrite, StoreFuture,
-};
+use greenroom_durable::store::{Page, ReplicatedEntityStore};
 use greenroom_durable::{
     DurableConfig, DurableEntities, EntityContext, EntityRuntime, Schedule, entity,
 };
@@ -17,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Sum, start_log, start_sharding};
+use crate::test_store::{Hooks, StoreCall, TestStore};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 
@@ -38,13 +37,13 @@ pub(super) struct Conditions {
     pub(super) scans: usize,
 }
 
+/// Makes a store behave as its conditions say.
 #[derive(Debug)]
-struct LimitedStore {
-    store: ReplicatedEntityStore,
+struct Limits {
     conditions: Arc<Mutex<Conditions>>,
 }
 
-impl LimitedStore {
+impl Limits {
     async fn work(&self, count: usize) {
         let done_at = {
             let mut conditions = self.conditions.lock();
@@ -54,63 +53,56 @@ impl LimitedStore {
         };
         sleep_until(done_at).await;
     }
+
+    async fn before_read(&self, scans: usize) -> Result<(), StorageError> {
+        let hangs = {
+            let mut conditions = self.conditions.lock();
+            if Instant::now() < conditions.failing_until {
+                return Err(StorageError::new("the connection is refused"));
+            }
+
+            conditions.scans += scans;
+            let hangs = conditions.hanging_reads > 0;
+            conditions.hanging_reads -= usize::from(hangs);
+            hangs
+        };
+        if hangs {
+            std::future::pending::<()>().await;
+        }
+
+        self.work(scans).await;
+        Ok(())
+    }
 }
 
-impl EntityStore for LimitedStore {
-    fn max_write_size(&self) -> usize {
-        self.store.max_write_size()
-    }
+impl Hooks for Limits {
+    const MAX_CONCURRENT_WRITES: Option<usize> = Some(3);
 
-    fn max_concurrent_writes(&self) -> usize {
-        3
-    }
-
-    fn claim<'a>(
-        &'a self,
-        name: &'a str,
-        shard_count: u32,
-        claims: &'a [(u32, Owner)],
-    ) -> StoreFuture<'a, Result<u64, Rejection>> {
-        self.store.claim(name, shard_count, claims)
-    }
-
-    fn write<'a>(
-        &'a self,
-        writes: &'a [Arc<ShardWrite>],
-    ) -> StoreFuture<'a, Result<(), Rejection>> {
-        Box::pin(async move {
-            let events = writes.iter().map(|write| write.inserts.len());
-            self.work(events.sum()).await;
-            let results = self.store.write(writes).await;
-
-            let mut conditions = self.conditions.lock();
-            conditions.writes += 1;
-            match conditions.failure_period {
-                Some(period) if conditions.writes.is_multiple_of(period) => {
-                    Err(StorageError::new("the connection is lost"))
-                }
-                _ => results,
+    async fn before(&self, call: StoreCall<'_>) -> Result<(), StorageError> {
+        match call {
+            StoreCall::Claim(_) => {}
+            StoreCall::Write(writes) => {
+                let events = writes.iter().map(|write| write.inserts.len());
+                self.work(events.sum()).await;
             }
-        })
+            StoreCall::Read(scans) => self.before_read(scans.len()).await?,
+        }
+        Ok(())
     }
 
-    fn read<'a>(&'a self, name: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page> {
+    async fn after(&self, call: StoreCall<'_>, _: &mut [Page]) -> Result<(), StorageError> {
+        let StoreCall::Write(_) = call else {
+            return Ok(());
+        };
+
         let mut conditions = self.conditions.lock();
-        if Instant::now() < conditions.failing_until {
-            let error = StorageError::new("the connection is refused");
-            return Box::pin(std::future::ready(Err(error)));
+        conditions.writes += 1;
+        match conditions.failure_period {
+            Some(period) if conditions.writes.is_multiple_of(period) => {
+                Err(StorageError::new("the connection is lost"))
+            }
+            _ => Ok(()),
         }
-
-        conditions.scans += scans.len();
-        if conditions.hanging_reads > 0 {
-            conditions.hanging_reads -= 1;
-            return Box::pin(std::future::pending());
-        }
-
-        Box::pin(async move {
-            self.work(scans.len()).await;
-            self.store.read(name, scans).await
-        })
     }
 }
 
@@ -196,10 +188,13 @@ impl Rig {
             scans: 0,
         }));
         let (_, log) = start_log(system, "events", &MemoryDisk::default()).await;
-        let store = Arc::new(LimitedStore {
-            store: ReplicatedEntityStore::new(&log),
+        let limits = Limits {
             conditions: Arc::clone(&conditions),
-        });
+        };
+        let store = Arc::new(TestStore::new(
+            Arc::new(ReplicatedEntityStore::new(&log)),
+            limits,
+        ));
         let sharding = start_sharding(system, 16).await;
         let runtime = EntityRuntime::with_memory_budget(system, &sharding, store, budget);
 

@@ -1,6 +1,6 @@
 //! The stores of durable entities, and entities across releases.
 
-pub(crate) mod custom_store;
+mod custom_store;
 mod growth;
 mod limited_store;
 mod memory;

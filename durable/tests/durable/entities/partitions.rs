@@ -7,9 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use greenroom::prelude::*;
 use greenroom::testkit;
-use greenroom_durable::store::{
-    EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture,
-};
+use greenroom_durable::store::EntityStore;
 use greenroom_durable::{
     DurableConfig, EntityContext, FeedItem, Projection, Schedule, StepError, TaskOutcome, entity,
 };
@@ -18,76 +16,42 @@ use greenroom_protocols_core::sharding::shard_of;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::custom_store::CustomStore;
 use super::start_sharded_runtime;
+use crate::test_store::{Hooks, StoreCall, TestStore};
 
 const SHARDS: u32 = 4;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A store with two partitions. During an outage, calls to the second fail after the given time.
+/// Two partitions. During an outage, calls to the second fail after the given time.
 #[derive(Debug, Default)]
 struct Halves {
-    store: CustomStore,
     outage: Mutex<Option<Duration>>,
 }
 
-impl Halves {
-    fn call<'a, T: 'a>(
-        &'a self,
-        shards: impl Iterator<Item = u32>,
-        call: impl FnOnce() -> StoreFuture<'a, T>,
-    ) -> StoreFuture<'a, T> {
-        let partitions: Vec<_> = shards.map(|shard| self.partition_of(shard)).collect();
-        assert!(
-            partitions
-                .iter()
-                .all(|partition| *partition == partitions[0])
-        );
-
-        let Some(delay) = self.outage.lock().filter(|_| partitions[0] == 1) else {
-            return call();
-        };
-
-        Box::pin(async move {
-            sleep(delay).await;
-            Err(StorageError::new("the partition is down"))
-        })
-    }
-}
-
-impl EntityStore for Halves {
-    fn max_write_size(&self) -> usize {
-        self.store.max_write_size()
-    }
-
+impl Hooks for Halves {
     fn partition_of(&self, shard: u32) -> usize {
         usize::from(shard >= SHARDS / 2)
     }
 
-    fn claim<'a>(
-        &'a self,
-        name: &'a str,
-        shard_count: u32,
-        claims: &'a [(u32, Owner)],
-    ) -> StoreFuture<'a, Result<u64, Rejection>> {
-        let claim = || self.store.claim(name, shard_count, claims);
-        self.call(claims.iter().map(|claim| claim.0), claim)
-    }
+    async fn before(&self, call: StoreCall<'_>) -> Result<(), StorageError> {
+        let shards: Vec<_> = match call {
+            StoreCall::Claim(claims) => claims.iter().map(|claim| claim.0).collect(),
+            StoreCall::Write(writes) => writes.iter().map(|write| write.shard).collect(),
+            StoreCall::Read(scans) => scans.iter().map(|scan| scan.shard).collect(),
+        };
+        let partition = self.partition_of(shards[0]);
+        assert!(
+            shards
+                .iter()
+                .all(|shard| self.partition_of(*shard) == partition)
+        );
 
-    fn write<'a>(
-        &'a self,
-        writes: &'a [Arc<ShardWrite>],
-    ) -> StoreFuture<'a, Result<(), Rejection>> {
-        self.call(writes.iter().map(|write| write.shard), || {
-            self.store.write(writes)
-        })
-    }
-
-    fn read<'a>(&'a self, name: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page> {
-        self.call(scans.iter().map(|scan| scan.shard), || {
-            self.store.read(name, scans)
-        })
+        let Some(delay) = self.outage.lock().filter(|_| partition == 1) else {
+            return Ok(());
+        };
+        sleep(delay).await;
+        Err(StorageError::new("the partition is down"))
     }
 }
 
@@ -121,7 +85,7 @@ impl Relay {
     }
 }
 
-fn keys<const N: usize>(store: &Halves, partition: usize) -> [String; N] {
+fn keys<const N: usize>(store: &TestStore<Halves>, partition: usize) -> [String; N] {
     let keys = (0..).map(|number: u32| number.to_string());
     let mut keys = keys.filter(|key| store.partition_of(shard_of(key, SHARDS)) == partition);
     [(); N].map(|()| keys.next().expect("there is no last key"))
@@ -129,7 +93,7 @@ fn keys<const N: usize>(store: &Halves, partition: usize) -> [String; N] {
 
 #[allow(clippy::unwrap_used, reason = "the body of the test below")]
 async fn check_outage(system: System, delay: Duration) {
-    let store = Arc::new(Halves::default());
+    let store = Arc::new(TestStore::in_memory(Halves::default()));
     let runtime = start_sharded_runtime(&system, store.clone(), SHARDS).await;
 
     // What waits for the second partition exceeds each of these limits.
@@ -156,7 +120,7 @@ async fn check_outage(system: System, delay: Duration) {
         relays.get(key).count_later().await.unwrap();
     }
 
-    *store.outage.lock() = Some(delay);
+    *store.hooks.outage.lock() = Some(delay);
     let audit = Projection::at_least_once("audit", |_: FeedItem<Relay>| ready(Ok(())));
     let audit = runtime.project(audit.concurrency(1)).unwrap();
 
@@ -185,7 +149,7 @@ async fn check_outage(system: System, delay: Duration) {
         sleep(50 * SECOND).await;
     }
 
-    *store.outage.lock() = None;
+    *store.hooks.outage.lock() = None;
     sleep(delay + 15 * SECOND).await;
     assert_eq!(runtime.parked(1).await.unwrap(), []);
 
@@ -234,7 +198,7 @@ impl Mailer {
 #[test]
 fn tasks_whose_writes_fail_leave_slots_to_other_partitions() {
     testkit::run(1, async |system| {
-        let store = Arc::new(Halves::default());
+        let store = Arc::new(TestStore::in_memory(Halves::default()));
         let runtime = start_sharded_runtime(&system, store.clone(), SHARDS).await;
         let config = DurableConfig::default().max_running_tasks(4);
         let mailers = runtime.start(config, |_| Mailer).await.unwrap();
@@ -242,7 +206,7 @@ fn tasks_whose_writes_fail_leave_slots_to_other_partitions() {
         let [down] = keys(&store, 1).map(|key| mailers.get(&key));
         assert_eq!(down.has_mailed().await, Ok(false));
 
-        *store.outage.lock() = Some(SECOND);
+        *store.hooks.outage.lock() = Some(SECOND);
         join_all((0..8).map(|_| down.order())).await;
         healthy.order().await.unwrap();
         sleep(SECOND).await;

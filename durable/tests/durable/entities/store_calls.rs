@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use futures::future::{join, join_all};
 use greenroom::testkit;
-use greenroom_durable::store::{
-    EntityStore, Owner, Page, Rejection, ReplicatedEntityStore, Scan, ShardWrite, StoreFuture,
-};
+use greenroom_durable::store::{Page, ReplicatedEntityStore, Scan, ShardWrite};
 use greenroom_durable::{
     DurableConfig, DurableEntities, EntityContext, EntityRuntime, FeedItem, Projection,
     ProjectionAction, Schedule, entity,
@@ -18,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::{Sum, SumCalls as _, start_log, start_sharded_runtime};
+use crate::test_store::{Hooks, StoreCall, TestStore};
 
 /// The default of `DurableConfig::passivate_after`.
 const PASSIVATE_AFTER: Duration = Duration::from_secs(120);
@@ -46,54 +45,36 @@ impl Calls {
     }
 }
 
-#[derive(Debug)]
-struct RecordingStore {
-    store: ReplicatedEntityStore,
+#[derive(Debug, Default)]
+struct Recorder {
     calls: Mutex<Calls>,
 }
 
-impl EntityStore for RecordingStore {
-    fn max_write_size(&self) -> usize {
-        64 << 10
-    }
+impl Hooks for Recorder {
+    const MAX_WRITE_SIZE: Option<usize> = Some(64 << 10);
+    const MAX_CONCURRENT_WRITES: Option<usize> = Some(3);
 
-    fn max_concurrent_writes(&self) -> usize {
-        3
-    }
-
-    fn claim<'a>(
-        &'a self,
-        name: &'a str,
-        shard_count: u32,
-        claims: &'a [(u32, Owner)],
-    ) -> StoreFuture<'a, Result<u64, Rejection>> {
-        self.store.claim(name, shard_count, claims)
-    }
-
-    fn write<'a>(
-        &'a self,
-        writes: &'a [Arc<ShardWrite>],
-    ) -> StoreFuture<'a, Result<(), Rejection>> {
+    async fn before(&self, call: StoreCall<'_>) -> Result<(), StorageError> {
+        let StoreCall::Write(writes) = call else {
+            return Ok(());
+        };
         self.calls.lock().writes.push(writes.to_vec());
+        sleep(LATENCY).await;
+
         let mut events = writes.iter().flat_map(|write| &write.inserts);
-        let is_poison = events.any(|(_, event)| String::from_utf8_lossy(event).contains(POISON));
-        Box::pin(async move {
-            sleep(LATENCY).await;
-            match is_poison {
-                true => Err(StorageError::new(POISON)),
-                false => self.store.write(writes).await,
-            }
-        })
+        if events.any(|(_, event)| String::from_utf8_lossy(event).contains(POISON)) {
+            return Err(StorageError::new(POISON));
+        }
+        Ok(())
     }
 
-    fn read<'a>(&'a self, name: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page> {
-        Box::pin(async move {
-            let pages = self.store.read(name, scans).await?;
+    async fn after(&self, call: StoreCall<'_>, pages: &mut [Page]) -> Result<(), StorageError> {
+        if let StoreCall::Read(scans) = call {
             let mut calls = self.calls.lock();
             calls.reads.push(scans.to_vec());
             calls.records_read += pages.iter().map(|page| page.records.len()).sum::<usize>();
-            Ok(pages)
-        })
+        }
+        Ok(())
     }
 }
 
@@ -122,7 +103,7 @@ impl Notes {
 }
 
 struct Rig {
-    store: Arc<RecordingStore>,
+    store: Arc<TestStore<Recorder>>,
     runtime: EntityRuntime,
     notes: DurableEntities<Notes>,
     sums: DurableEntities<Sum>,
@@ -132,10 +113,8 @@ impl Rig {
     fn run(config: &DurableConfig, test: impl AsyncFn(Self)) {
         testkit::run(1, async |system| {
             let (_, log) = start_log(&system, "events", &MemoryDisk::default()).await;
-            let store = Arc::new(RecordingStore {
-                store: ReplicatedEntityStore::new(&log),
-                calls: Mutex::default(),
-            });
+            let store = Arc::new(ReplicatedEntityStore::new(&log));
+            let store = Arc::new(TestStore::new(store, Recorder::default()));
             let runtime = start_sharded_runtime(&system, store.clone(), 16).await;
             let notes = runtime
                 .start(config.clone(), |_| Notes)
@@ -163,7 +142,7 @@ impl Rig {
     }
 
     fn take_calls(&self) -> Calls {
-        std::mem::take(&mut self.store.calls.lock())
+        std::mem::take(&mut self.store.hooks.calls.lock())
     }
 
     /// Stores an event of `len` bytes in each of 32 entities at once.

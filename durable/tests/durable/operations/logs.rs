@@ -7,14 +7,15 @@ use greenroom::prelude::*;
 use greenroom::remote::NodeBuilder;
 use greenroom::testkit::{self, run_cluster};
 use greenroom_durable::DurableConfig;
+use greenroom_protocols::journal::StorageError;
 use greenroom_protocols::replicated_log::MemberKind;
 use greenroom_support::logs::{Filter, Logs};
 use tokio::time::sleep;
 use tracing::Level;
 
-use crate::entities::custom_store::CustomStore;
 use crate::entities::{Sum, start_runtime};
 use crate::replicas::{Command, NODES, Registers, TestReplicas};
+use crate::test_store::{Hooks, StoreCall, TestStore};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -87,12 +88,22 @@ fn lost_user_message_is_logged_with_its_target_and_type() {
     });
 }
 
+/// Fails each call to a store.
+#[derive(Debug)]
+struct Outage;
+
+impl Hooks for Outage {
+    async fn before(&self, _: StoreCall<'_>) -> Result<(), StorageError> {
+        Err(StorageError::new("the store is down"))
+    }
+}
+
 #[test]
 fn failing_entity_store_warns_every_ten_seconds() {
     let warnings = Logs::capture(Filter::Level(Level::WARN));
 
     testkit::run(1, async |system| {
-        let runtime = start_runtime(&system, Arc::new(CustomStore::down())).await;
+        let runtime = start_runtime(&system, Arc::new(TestStore::in_memory(Outage))).await;
         let sums = runtime.start(DurableConfig::default(), |_| Sum).await;
         let _sums = sums.unwrap();
 

@@ -29,7 +29,7 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 use tokio::time::{sleep, timeout};
 
 use crate::bank::{Bank, NORTH, SOUTH, open_accounts};
-use crate::entities::custom_store::CustomStore;
+use crate::test_store::MemoryStore;
 
 const SECOND: Duration = Duration::from_secs(1);
 const SHARDS: &[(&str, &str)] = &[("group", "shards")];
@@ -173,7 +173,7 @@ async fn run_full_node(recorder: &PrometheusRecorder) -> Result<(), Box<dyn std:
     let coordinator = Coordinator::open(&system, "teller", journal, config).await?;
 
     let sharding = sharding.start(&system).await?;
-    let runtime = EntityRuntime::new(&system, &sharding, Arc::new(CustomStore::default()));
+    let runtime = EntityRuntime::new(&system, &sharding, Arc::new(MemoryStore::default()));
     let inspector = Inspector::default()
         .node(node)
         .membership(&Membership::builder(node).start(&system).await?)
