@@ -125,7 +125,11 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "greenroom-support",
         ],
     ),
-    ("greenroom-cli", FACADE),
+    ("greenroom-harness", FACADE),
+    (
+        "greenroom-cli",
+        &["greenroom", "greenroom-harness", "greenroom-support"],
+    ),
     ("greenroom-launcher", &["greenroom"]),
     ("greenroom-benches", FACADE_AND_CORE),
     ("greenroom-cluster-example", FACADE_AND_LAUNCHER),
@@ -146,7 +150,6 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     ("greenroom-service-example", &["greenroom"]),
-    ("greenroom-test-node", &["greenroom"]),
     ("greenroom-tests", FACADE_AND_CORE),
 ];
 

@@ -6,11 +6,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Parser;
+use greenroom_harness::Rig;
+use greenroom_harness::testbed::{Backend, GrayFailure, LONG_TIMEOUTS, NODES, Request, Testbed};
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
-
-use crate::rig::Rig;
-use crate::testbed::{Backend, GrayFailure, LONG_TIMEOUTS, NODES, Request, Testbed};
 
 const BACKENDS: [(&str, Backend); 4] = [
     ("Raft", Backend::Raft),

@@ -5,13 +5,13 @@ use std::os::unix::fs::PermissionsExt;
 
 use greenroom::System;
 use greenroom::cluster::Cluster;
+use greenroom_harness::{Cli, Rig, TOKEN, assert_contains};
 use greenroom_support::wait::eventually;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::in_process;
-use crate::rig::{Cli, Rig, TOKEN, assert_contains};
 
 #[tokio::test]
 async fn unsafe_admin_settings_are_refused_without_printing_the_token() {

@@ -1,6 +1,6 @@
 //! `greenroom bench`.
 
-use crate::rig::{Cli, assert_contains};
+use greenroom_harness::{Cli, assert_contains};
 
 const SHORT: &str = "bench --duration 5ms --rounds 2";
 

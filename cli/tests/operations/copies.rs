@@ -4,11 +4,11 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use greenroom_harness::load::{Load, counts, rig};
+use greenroom_harness::{Cli, Rig, assert_contains};
 use serde_json::Value;
 
-use crate::load::{Load, counts, rig};
 use crate::recovery::{assert_risen, force_new_cluster, lose_disk, tokens, wait_for_voters};
-use crate::rig::{Cli, Rig, assert_contains};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 

@@ -4,11 +4,11 @@
 
 use std::fs;
 
+use greenroom_harness::load::{Load, rig};
+use greenroom_harness::{Rig, assert_contains};
 use greenroom_support::wait::eventually;
 
-use crate::load::{Load, rig};
 use crate::recovery::wait_for_voters;
-use crate::rig::{Rig, assert_contains};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 

@@ -6,12 +6,11 @@ use std::path::Path;
 use greenroom::System;
 use greenroom::cluster::{Cluster, backup};
 use greenroom::saga::{IdempotencyKey, SagaDefinition, SagaOutcome, StepContext, StepError};
+use greenroom_harness::{Cli, Rig, assert_contains};
 use greenroom_support::postgres::Server;
 use tempfile::TempDir;
 use tokio::process::Command;
 use tokio::sync::mpsc;
-
-use crate::rig::{Cli, Rig, assert_contains};
 
 /// A dump of the schema of a cluster with the default name.
 pub(crate) struct Dump {

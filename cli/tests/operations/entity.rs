@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use greenroom::durable::{DurableConfig, Schedule, StepError};
 use greenroom::prelude::*;
+use greenroom_harness::{DEADLINE, assert_contains};
 use greenroom_support::wait::eventually;
 use serde_json::json;
 
 use crate::in_process;
-use crate::rig::{DEADLINE, assert_contains};
 
 /// Stands for a deployment. The next release drops a wrong fee, but fails on an amount of 0.
 static IS_NEXT_RELEASE: AtomicBool = AtomicBool::new(false);

@@ -1,12 +1,13 @@
 //! The procedures for restoring etcd or PostgreSQL.
 
+use greenroom_harness::http::send;
+use greenroom_harness::{Cli, Rig, assert_contains};
 use greenroom_support::wait::eventually;
 use greenroom_support::{etcd, postgres};
 use rustix::process::Signal;
 
 use crate::dump::Dump;
 use crate::recovery::{assert_risen, force_new_cluster, lose_disk, tokens};
-use crate::rig::{Cli, Rig, assert_contains, send};
 
 const NODES: [&str; 2] = ["n1", "n2"];
 

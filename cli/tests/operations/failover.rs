@@ -5,13 +5,12 @@ use std::hash::{DefaultHasher, Hasher};
 use std::mem::swap;
 use std::time::Duration;
 
+use greenroom_harness::load::{Load, rig};
+use greenroom_harness::{Rig, assert_contains};
 use greenroom_support::postgres::Server;
 use greenroom_support::wait::eventually;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
-
-use crate::load::{Load, rig};
-use crate::rig::{Rig, assert_contains};
 
 const CANCEL: &str =
     "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";

@@ -7,12 +7,13 @@ use std::path::Path;
 use std::process::Command;
 use std::{env, fs};
 
+use greenroom_harness::http::send;
+use greenroom_harness::{Cli, Rig, assert_contains};
 use greenroom_support::wait::eventually;
 use greenroom_support::{etcd, postgres};
 use rustix::process::Signal;
 
 use crate::recovery::lose_disk;
-use crate::rig::{Cli, Rig, assert_contains, send};
 
 const REFUSAL: &str = "format that this release cannot read";
 

@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
+use greenroom_harness::http::send;
+use greenroom_harness::testbed::{Backend, GrayFailure, LONG_TIMEOUTS, NODES, Testbed};
+use greenroom_harness::{Cli, Rig, assert_contains, program};
 use greenroom_support::wait::eventually;
 use rustix::process::{Resource, Rlimit, Signal, prlimit};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-
-use crate::rig::{Cli, Rig, assert_contains, program, send};
-use crate::testbed::{Backend, GrayFailure, LONG_TIMEOUTS, NODES, Testbed};
 
 /// Requests per second, which leaves processor time for other tests.
 const RATE: u32 = 10;

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use greenroom::prelude::*;
+use greenroom_harness::assert_contains;
 use greenroom_support::wait::eventually;
 use serde_json::json;
 
 use crate::in_process;
-use crate::rig::assert_contains;
 
 struct Log;
 

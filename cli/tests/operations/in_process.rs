@@ -4,9 +4,8 @@ use greenroom::System;
 use greenroom::cluster::{Cluster, ClusterBuilder};
 use greenroom::unstable::cluster::ClusterBuilderExt;
 use greenroom::unstable::journal::MemoryStorage;
+use greenroom_harness::{Cli, TOKEN};
 use greenroom_support::wait::eventually;
-
-use crate::rig::{Cli, TOKEN};
 
 /// Returns a builder for a node without files, whose admin API is writable.
 pub(crate) fn builder(name: &str) -> ClusterBuilder {

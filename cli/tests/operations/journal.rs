@@ -9,12 +9,11 @@ use greenroom::replicated_log::{KeyValue, KvCommand, ReplicatedLog};
 use greenroom::unstable::journal::{FileStorage, JournalExt, JournalStore, WriteBatch};
 use greenroom::unstable::replicated_log::{MemberKind, ReplicatedLogExt};
 use greenroom::{System, codec};
+use greenroom_harness::{Cli, Rig, assert_contains};
 use greenroom_support::wait::eventually;
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-
-use crate::rig::{Cli, Rig, assert_contains};
 
 async fn dump(arguments: &str) -> Vec<Value> {
     let lines = Cli::default()

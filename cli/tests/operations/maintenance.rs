@@ -4,14 +4,14 @@ use std::fs;
 use std::net::TcpListener;
 use std::time::Duration;
 
+use greenroom_harness::load::{Load, rig};
+use greenroom_harness::{Cli, Rig};
 use greenroom_support::wait::eventually;
 use greenroom_support::{etcd, postgres};
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use crate::load::{Load, rig};
 use crate::recovery::{lose_disk, wait_for_voters};
-use crate::rig::{Cli, Rig};
 
 const FIRST: [&str; 3] = ["n1", "n2", "n3"];
 const ADDED: [&str; 4] = ["n4", "n5", "n6", "n7"];

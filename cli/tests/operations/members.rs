@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use greenroom::replicated_log::KeyValue;
+use greenroom_harness::{Cli, Rig, assert_contains};
 use greenroom_support::wait::eventually;
 use serde_json::{Value, json};
 
 use crate::in_process;
-use crate::rig::{Cli, Rig, assert_contains};
 
 const VOTERS: [&str; 3] = ["n1", "n2", "n3"];
 

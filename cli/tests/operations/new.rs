@@ -8,6 +8,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, StatusCode, Uri};
+use greenroom_harness::http::send;
+use greenroom_harness::{Cli, DEADLINE, assert_contains};
 use greenroom_support::child::Process;
 use greenroom_support::ports;
 use greenroom_support::postgres::Server;
@@ -17,8 +19,6 @@ use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
-
-use crate::rig::{Cli, DEADLINE, assert_contains, send};
 
 /// Shorter than the time for which a shutdown of the service waits for requests.
 const TIMEOUT: Duration = Duration::from_secs(15);

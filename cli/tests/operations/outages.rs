@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use greenroom_harness::http::send;
+use greenroom_harness::load::{Load, rig};
+use greenroom_harness::{Rig, assert_contains};
 use greenroom_support::postgres;
 use greenroom_support::wait::eventually;
-
-use crate::load::{Load, rig};
-use crate::rig::{Rig, assert_contains, send};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 

@@ -10,10 +10,10 @@ use greenroom::prelude::*;
 use greenroom::resilience::Backoff;
 use greenroom::unstable::cluster::ClusterExt;
 use greenroom::unstable::durable::ParkedMessage;
+use greenroom_harness::{Cli, DEADLINE, assert_contains};
 use greenroom_support::wait::eventually;
 
 use crate::in_process;
-use crate::rig::{Cli, DEADLINE, assert_contains};
 
 /// A key with the separators of an ID and of a URL.
 const ANN: &str = "ann@example.com/1&2+%41#";

@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use greenroom::durable::{Change, FeedItem, Projection, ProjectionStatus};
 use greenroom::prelude::*;
+use greenroom_harness::{Cli, DEADLINE, assert_contains};
 use greenroom_support::wait::eventually;
 
 use crate::in_process;
-use crate::rig::{Cli, DEADLINE, assert_contains};
 
 struct Panel;
 

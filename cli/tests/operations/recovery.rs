@@ -2,11 +2,11 @@
 
 use std::fs;
 
+use greenroom_harness::http::send;
+use greenroom_harness::load::{Load, counts, rig};
+use greenroom_harness::{Cli, Rig, assert_contains};
 use greenroom_support::wait::eventually;
 use serde_json::{Value, json};
-
-use crate::load::{Load, counts, rig};
-use crate::rig::{Cli, Rig, assert_contains, send};
 
 const OLD: [&str; 3] = ["n1", "n2", "n3"];
 const NEW: [&str; 3] = ["n4", "n5", "n6"];

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use greenroom::resilience::Backoff;
 use greenroom::saga::{SagaConfig, SagaDefinition, SagaOutcome, SagaState, StepConfig, StepError};
+use greenroom_harness::assert_contains;
 use greenroom_support::wait::eventually;
 
 use crate::in_process;
-use crate::rig::assert_contains;
 
 /// A saga whose step is retried until it is cancelled, and whose compensation needs a repair.
 fn trip(is_repaired: Arc<AtomicBool>) -> SagaDefinition<u32> {

@@ -1,9 +1,8 @@
 //! The procedure that moves shards to a new database.
 
+use greenroom_harness::load::{Load, rig};
 use greenroom_support::postgres::Server;
 use rustix::process::Signal;
-
-use crate::load::{Load, rig};
 
 const NODES: [&str; 2] = ["n1", "n2"];
 

@@ -10,15 +10,16 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
+use greenroom_harness::http::send;
+use greenroom_harness::load::{Load, rig};
+use greenroom_harness::{Rig, assert_contains};
 use greenroom_support::wait::eventually;
 use reqwest::Method;
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
 use tokio::time::sleep;
 
-use crate::load::{Load, rig};
 use crate::recovery::wait_for_voters;
-use crate::rig::{Rig, assert_contains, send};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 

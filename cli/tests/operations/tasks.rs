@@ -2,10 +2,10 @@
 
 use greenroom::durable::StepError;
 use greenroom::prelude::*;
+use greenroom_harness::{DEADLINE, assert_contains};
 use greenroom_support::wait::eventually;
 
 use crate::in_process;
-use crate::rig::{DEADLINE, assert_contains};
 
 struct Hook;
 

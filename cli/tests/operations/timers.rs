@@ -3,10 +3,10 @@
 use std::fs::{self, File};
 use std::process::Command;
 
+use greenroom_harness::http::send;
+use greenroom_harness::{Cli, Rig, assert_contains};
 use greenroom_support::wait::eventually;
 use rustix::process::Signal;
-
-use crate::rig::{Cli, Rig, assert_contains, send};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 

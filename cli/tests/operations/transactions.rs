@@ -9,10 +9,10 @@ use greenroom::two_phase::{
     Decision, ParticipantKey, ParticipantLog, ParticipantRecord, ResourceManager, TransactionId,
     TwoPhaseConfig, Vote,
 };
+use greenroom_harness::{Cli, assert_contains};
 use greenroom_support::wait::eventually;
 
 use crate::in_process;
-use crate::rig::{Cli, assert_contains};
 
 /// A resource that keeps its requests, and never completes a commit or an abort.
 #[derive(Default)]

@@ -8,11 +8,12 @@ use greenroom::durable::{FeedItem, Projection, ProjectionAction};
 use greenroom::postgres::Postgres;
 use greenroom::prelude::*;
 use greenroom::unstable::journal::JournalExt;
+use greenroom_harness::http::send;
+use greenroom_harness::{Cli, DEADLINE, Rig, assert_contains};
 use greenroom_support::postgres::Server;
 use greenroom_support::wait::eventually;
 
 use crate::new::{Node, generate};
-use crate::rig::{Cli, DEADLINE, Rig, assert_contains, send};
 
 /// Returns the content of each file below `path`.
 fn files(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {

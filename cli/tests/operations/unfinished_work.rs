@@ -11,11 +11,11 @@ use greenroom::saga::{
     IdempotencyKey, SagaConfig, SagaDefinition, Sagas, StepConfig, StepContext, StepError,
 };
 use greenroom::unstable::journal::{JournalExt, WriteBatch};
+use greenroom_harness::{Cli, DEADLINE, TOKEN};
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::time::timeout;
 
 use crate::in_process;
-use crate::rig::{Cli, DEADLINE, TOKEN};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

@@ -6,10 +6,9 @@
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use greenroom_harness::{Cli, assert_contains};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
-
-use crate::rig::{Cli, assert_contains};
 
 /// Returns the command for a cluster of `members`, each of which behaves as its name says.
 async fn cli(members: Value) -> Cli {

@@ -1,6 +1,6 @@
 //! The start and the shutdown of a node, which all releases share.
 
-#[path = "../../cli/template/src/prometheus.rs"]
+#[path = "../../../cli/template/src/prometheus.rs"]
 mod prometheus;
 
 use std::sync::atomic::{AtomicU64, Ordering};

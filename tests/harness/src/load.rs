@@ -9,7 +9,8 @@ use greenroom_support::wait::eventually;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::rig::{Rig, send};
+use crate::http::{self, send};
+use crate::rig::Rig;
 
 const CLIENTS: usize = 4;
 
@@ -20,7 +21,7 @@ const COUNTERS: usize = 3 * CLIENTS;
 const PAUSE: Duration = Duration::from_millis(25);
 
 /// The value of each counter.
-pub(crate) type Counts = [u64; COUNTERS];
+pub type Counts = [u64; COUNTERS];
 
 #[derive(Default)]
 struct Shared {
@@ -28,13 +29,13 @@ struct Shared {
     is_stopped: AtomicBool,
 }
 
-pub(crate) struct Load {
+pub struct Load {
     shared: Arc<Shared>,
     clients: JoinSet<()>,
 }
 
 /// Returns a rig with fewer heartbeats than the default, because all its nodes share one machine.
-pub(crate) fn rig(count: usize, voters: usize) -> Rig {
+pub fn rig(count: usize, voters: usize) -> Rig {
     let mut rig = Rig::new(count, voters);
     let raft = [
         ("raft.heartbeat_interval", "200ms"),
@@ -48,7 +49,7 @@ pub(crate) fn rig(count: usize, voters: usize) -> Rig {
 }
 
 /// Reads all counters through `node`.
-pub(crate) async fn counts(rig: &Rig, node: &str) -> Counts {
+pub async fn counts(rig: &Rig, node: &str) -> Counts {
     let mut counts = Counts::default();
     for (counter, count) in counts.iter_mut().enumerate() {
         let is_read = async || {
@@ -64,7 +65,7 @@ pub(crate) async fn counts(rig: &Rig, node: &str) -> Counts {
 
 impl Load {
     /// Starts to send requests to all nodes of `rig`, running or not. All counters must be 0.
-    pub(crate) fn start(rig: &Rig) -> Self {
+    pub fn start(rig: &Rig) -> Self {
         let shared = Arc::<Shared>::default();
         let mut clients = JoinSet::new();
         let nodes: Vec<_> = rig.nodes.values().map(|node| node.http).collect();
@@ -75,7 +76,7 @@ impl Load {
         Self { shared, clients }
     }
 
-    pub(crate) fn acknowledged(&self) -> Counts {
+    pub fn acknowledged(&self) -> Counts {
         self.shared
             .acknowledged
             .each_ref()
@@ -83,7 +84,7 @@ impl Load {
     }
 
     /// Waits until every counter has been incremented by a request that began after this call.
-    pub(crate) async fn make_progress(&mut self) {
+    pub async fn make_progress(&mut self) {
         let before = self.acknowledged();
         let has_advanced = async || {
             assert!(
@@ -101,7 +102,7 @@ impl Load {
     }
 
     /// Lets the requests in flight succeed, and checks through `node` that each counts once.
-    pub(crate) async fn finish(mut self, rig: &Rig, node: &str) -> Counts {
+    pub async fn finish(mut self, rig: &Rig, node: &str) -> Counts {
         self.shared.is_stopped.store(true, SeqCst);
         while let Some(result) = self.clients.join_next().await {
             result.expect("every request succeeds");
@@ -113,11 +114,7 @@ impl Load {
 }
 
 async fn run_client(client: usize, nodes: Vec<SocketAddr>, shared: Arc<Shared>) {
-    let http = reqwest::Client::builder().no_proxy().tls_certs_only([]);
-    let http = http
-        .timeout(Duration::from_secs(15))
-        .build()
-        .expect("an HTTP client");
+    let http = http::client(Duration::from_secs(15));
 
     let mut nodes = nodes.iter().cycle().skip(client);
     for counter in (client..COUNTERS).step_by(CLIENTS).cycle() {

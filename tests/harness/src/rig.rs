@@ -1,10 +1,10 @@
-//! [`Rig`]: `test_node` processes, and [`Cli`]: the `greenroom` command.
+//! [`Rig`]: a cluster of `test_node` processes.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
@@ -12,86 +12,19 @@ use greenroom_support::child::Process;
 use greenroom_support::programs::example;
 use greenroom_support::wait::eventually;
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::Value;
 use tempfile::TempDir;
-use tokio::process::Command;
 
-pub(crate) const TOKEN: &str = "0123456789abcdef0123456789abcdef";
+use crate::cli::{Cli, TOKEN};
+use crate::http::{self, send};
 
 /// How long any condition may take on a starved machine.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(120);
-
-/// The `greenroom` command with its environment.
-#[derive(Clone, Default)]
-pub(crate) struct Cli(Vec<(&'static str, String)>);
-
-impl Cli {
-    pub(crate) fn at(endpoint: &str) -> Self {
-        let cli = Self::default().env("GREENROOM_ENDPOINT", endpoint);
-        cli.env("GREENROOM_TOKEN", TOKEN)
-    }
-
-    pub(crate) fn env(mut self, name: &'static str, value: &str) -> Self {
-        self.0.push((name, value.to_owned()));
-        self
-    }
-
-    /// Returns the command for `line`, whose arguments are separated by spaces.
-    pub(crate) fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_greenroom"));
-        command.env_clear().envs(self.0.clone());
-        command.args(line.split(' ')).kill_on_drop(true);
-        command
-    }
-
-    /// Returns stdout if the command succeeds, and stderr if it exits with 1.
-    pub(crate) async fn run(&self, line: &str) -> Result<String, String> {
-        let output = self.command(line).output().await.expect("run greenroom");
-        let [stdout, stderr] = [output.stdout, output.stderr].map(String::from_utf8);
-        let stdout = stdout.expect("UTF-8");
-        let stderr = stderr.expect("UTF-8");
-        assert!(
-            !stdout.contains(TOKEN) && !stderr.contains(TOKEN),
-            "the token was printed"
-        );
-
-        match output.status.code() {
-            Some(0) => Ok(stdout),
-            Some(1) => Err(stderr),
-            _ => panic!("`{line}` ended with {}: {stderr}", output.status),
-        }
-    }
-
-    pub(crate) async fn ok(&self, line: &str) -> String {
-        let result = self.run(line).await;
-        result.unwrap_or_else(|error| panic!("`{line}` failed: {error}"))
-    }
-
-    pub(crate) async fn json(&self, line: &str) -> Value {
-        serde_json::from_str(&self.ok(&format!("{line} --json")).await).expect("stdout is JSON")
-    }
-
-    /// Checks that the command fails with a message that has all `parts`.
-    pub(crate) async fn fails(&self, line: &str, parts: &[&str]) {
-        match self.run(line).await {
-            Ok(stdout) => panic!("`{line}` succeeded: {stdout}"),
-            Err(stderr) => assert_contains(&stderr, parts),
-        }
-    }
-}
-
-#[track_caller]
-pub(crate) fn assert_contains(text: &str, parts: &[&str]) {
-    for part in parts {
-        assert!(text.contains(part), "expected {part:?} in {text}");
-    }
-}
+pub const DEADLINE: Duration = Duration::from_secs(120);
 
 /// One node, whose addresses stay the same across restarts.
-pub(crate) struct Node {
-    pub(crate) address: SocketAddr,
-    pub(crate) http: SocketAddr,
-    pub(crate) admin: SocketAddr,
+pub struct Node {
+    pub address: SocketAddr,
+    pub http: SocketAddr,
+    pub admin: SocketAddr,
     process: Option<Process>,
     /// The length of the log when the process was started.
     log_start: usize,
@@ -99,20 +32,20 @@ pub(crate) struct Node {
 
 /// Nodes named `n1`, `n2` and so on, which are killed when the rig is dropped. If a test fails, the
 /// end of each node's log is printed.
-pub(crate) struct Rig {
-    pub(crate) dir: TempDir,
-    pub(crate) nodes: BTreeMap<String, Node>,
+pub struct Rig {
+    pub dir: TempDir,
+    pub nodes: BTreeMap<String, Node>,
     /// The configuration keys for the nodes that start from now on.
-    pub(crate) settings: BTreeMap<&'static str, String>,
+    pub settings: BTreeMap<&'static str, String>,
     /// Further environment variables for those nodes.
-    pub(crate) env: BTreeMap<&'static str, String>,
+    pub env: BTreeMap<&'static str, String>,
     /// Their program.
-    pub(crate) program: PathBuf,
-    pub(crate) client: reqwest::Client,
+    pub program: PathBuf,
+    pub client: reqwest::Client,
 }
 
 /// Returns the path of the example `name`.
-pub(crate) fn program(name: &str) -> PathBuf {
+pub fn program(name: &str) -> PathBuf {
     example(name).get_program().into()
 }
 
@@ -127,7 +60,7 @@ fn private_ip() -> Ipv4Addr {
 
 impl Rig {
     /// Prepares `count` nodes with writable admin APIs, of which the first `voters` are voters.
-    pub(crate) fn new(count: usize, voters: usize) -> Self {
+    pub fn new(count: usize, voters: usize) -> Self {
         let ip = private_ip();
         let mut listeners = Vec::new();
         let mut address = || {
@@ -154,14 +87,13 @@ impl Rig {
             ("sharding.shard_count", "16"),
         ];
 
-        let client = reqwest::Client::builder().no_proxy().tls_certs_only([]);
         let mut rig = Self {
             dir: TempDir::new().expect("create a directory"),
             nodes: nodes.collect(),
             settings: settings.map(|(key, value)| (key, value.to_owned())).into(),
             env: BTreeMap::new(),
             program: program("test_node"),
-            client: client.timeout(DEADLINE).build().expect("an HTTP client"),
+            client: http::client(DEADLINE),
         };
 
         let voters: Vec<_> = (1..=voters).map(|number| format!("n{number}")).collect();
@@ -170,7 +102,7 @@ impl Rig {
     }
 
     /// Sets `cluster.voters`, or removes the key if there are no `names`.
-    pub(crate) fn set_voters(&mut self, names: &[impl AsRef<str>]) {
+    pub fn set_voters(&mut self, names: &[impl AsRef<str>]) {
         let entry = |name: &str| format!("{name}={}", self.nodes[name].address);
         let voters: Vec<_> = names.iter().map(|name| entry(name.as_ref())).collect();
         match voters.is_empty() {
@@ -181,46 +113,43 @@ impl Rig {
 
     /// Preloads `faulty_host.c` into the nodes. Files in the rig's directory control it.
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    pub(crate) fn install_faulty_hosts(&mut self) {
-        let source = concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/tests/operations/faulty_host.c"
-        );
+    pub fn install_faulty_hosts(&mut self) {
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/src/faulty_host.c");
         let library = self.dir.path().join("faulty_host.so").display().to_string();
 
         // Rust already requires `cc`, for linking.
         let arguments = ["-shared", "-fPIC", source, "-o", &library, "-ldl"];
-        let status = std::process::Command::new("cc").args(arguments).status();
+        let status = Command::new("cc").args(arguments).status();
         assert!(status.expect("run cc").success(), "cc failed");
 
         let env = [("LD_PRELOAD", library), ("NODE", "{node}".to_owned())];
         self.env.extend(env);
     }
 
-    pub(crate) fn pid(&self, name: &str) -> Pid {
+    pub fn pid(&self, name: &str) -> Pid {
         let id = self.nodes[name].process.as_ref().map(Process::id);
         let pid = id.and_then(|id| Pid::from_raw(id.try_into().ok()?));
         pid.expect("the node was started")
     }
 
-    pub(crate) fn data_dir(&self, name: &str) -> PathBuf {
+    pub fn data_dir(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
     /// Returns what all runs of the node have logged.
-    pub(crate) fn log(&self, name: &str) -> String {
+    pub fn log(&self, name: &str) -> String {
         fs::read_to_string(self.dir.path().join(format!("{name}.log"))).unwrap_or_default()
     }
 
     /// Starts the process of a node, without waiting for it. `{node}` in a setting is its name.
-    pub(crate) fn spawn(&mut self, name: &str) {
+    pub fn spawn(&mut self, name: &str) {
         let log = self.dir.path().join(format!("{name}.log"));
         let log = File::options().create(true).append(true).open(log);
         let log_start = self.log(name).len();
         let node = self.nodes.get_mut(name).expect("a known node");
         node.log_start = log_start;
 
-        let mut command = std::process::Command::new(&self.program);
+        let mut command = Command::new(&self.program);
         let own = [
             ("node.name", name.to_owned()),
             ("node.data_dir", name.to_owned()),
@@ -246,7 +175,7 @@ impl Rig {
     }
 
     /// Starts nodes, and waits until they are ready and serve requests.
-    pub(crate) async fn start(&mut self, names: &[&str]) {
+    pub async fn start(&mut self, names: &[&str]) {
         names.iter().for_each(|name| self.spawn(name));
         for name in names {
             let is_serving = async || {
@@ -258,7 +187,7 @@ impl Rig {
     }
 
     /// Sends `signal` to a node, and returns whether it then exits with 0.
-    pub(crate) async fn stop(&mut self, name: &str, signal: Signal) -> bool {
+    pub async fn stop(&mut self, name: &str, signal: Signal) -> bool {
         kill_process(self.pid(name), signal).expect("send the signal");
         let node = self.nodes.get_mut(name).expect("a known node");
         let mut process = node.process.take().expect("the node was started");
@@ -266,7 +195,7 @@ impl Rig {
     }
 
     /// Waits until a node exits with 1 by itself, and returns what this run has logged.
-    pub(crate) async fn failure(&mut self, name: &str) -> String {
+    pub async fn failure(&mut self, name: &str) -> String {
         let node = self.nodes.get_mut(name).expect("a known node");
         let mut process = node.process.take().expect("the node was started");
         assert_eq!(process.wait_for_exit(DEADLINE).await.code(), Some(1));
@@ -274,22 +203,22 @@ impl Rig {
         self.log(name).split_off(self.nodes[name].log_start)
     }
 
-    pub(crate) async fn kill(&mut self, name: &str) {
+    pub async fn kill(&mut self, name: &str) {
         self.stop(name, Signal::KILL).await;
     }
 
     /// Returns the command with the node as its endpoint.
-    pub(crate) fn cli(&self, name: &str) -> Cli {
+    pub fn cli(&self, name: &str) -> Cli {
         Cli::at(&format!("http://{}", self.nodes[name].admin))
     }
 
-    pub(crate) async fn get(&self, name: &str, path: &str) -> (u16, String) {
+    pub async fn get(&self, name: &str, path: &str) -> (u16, String) {
         let url = format!("http://{}{path}", self.nodes[name].http);
         send(self.client.get(url)).await
     }
 
     /// Adds 1 to `counter` exactly once, and returns its value. `key` identifies the increment.
-    pub(crate) async fn increment(&self, name: &str, counter: &str, key: &str) -> u64 {
+    pub async fn increment(&self, name: &str, counter: &str, key: &str) -> u64 {
         let url = format!("http://{}/counters/{counter}", self.nodes[name].http);
         let mut value = None;
         let is_acknowledged = async || {
@@ -301,16 +230,6 @@ impl Rig {
 
         value.expect("the increment was acknowledged")
     }
-}
-
-/// Returns the status and the body of the response, or 0 and the error if there is none.
-pub(crate) async fn send(request: reqwest::RequestBuilder) -> (u16, String) {
-    let exchange = async {
-        let response = request.send().await?;
-        Ok((response.status().as_u16(), response.text().await?))
-    };
-    let result: reqwest::Result<_> = exchange.await;
-    result.unwrap_or_else(|error| (0, error.to_string()))
 }
 
 impl Drop for Rig {

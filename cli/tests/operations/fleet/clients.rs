@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use greenroom::unstable::sim::check::{CallId, History, Model, linearizable};
+use greenroom_harness::DEADLINE;
+use greenroom_harness::http::send;
 use greenroom_support::wait::Wait;
 use reqwest::Method;
 use tokio::sync::watch;
@@ -13,7 +15,6 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 
 use super::hosts::Fleet;
-use crate::rig::{DEADLINE, send};
 
 const INTERVAL: Duration = Duration::from_millis(20);
 

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use greenroom_harness::http::{self, send};
+use greenroom_harness::{DEADLINE, program};
 use greenroom_support::child::Process;
 use greenroom_support::namespaces::Namespaces;
 use greenroom_support::postgres::{PgBouncer, Server};
@@ -13,8 +15,6 @@ use greenroom_support::wait::{Wait, eventually};
 use tempfile::TempDir;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-
-use crate::rig::{DEADLINE, program, send};
 
 /// The host of the PgBouncers. Those below it are for the nodes, which use them in turn.
 pub(super) const POOLER: usize = 7;
@@ -66,7 +66,6 @@ impl Fleet {
             server.pgbouncer_through(command, &format!("listen_addr = *\nlisten_port = {port}"))
         };
 
-        let client = reqwest::Client::builder().no_proxy().tls_certs_only([]);
         let mut fleet = Self {
             nodes: BTreeMap::new(),
             _poolers: servers.iter().zip(POOLER_PORTS).map(pooler).collect(),
@@ -76,7 +75,7 @@ impl Fleet {
             workspace: TempDir::new().expect("create a directory"),
             logs: TempDir::new().expect("create a directory"),
             spawned: 0,
-            client: client.timeout(REQUEST_TIMEOUT).build().expect("a client"),
+            client: http::client(REQUEST_TIMEOUT),
             in_service: watch::Sender::default(),
         };
 

@@ -1,7 +1,4 @@
-//! [`Testbed`]: three nodes under a steady load, whose disks, clocks and links can be broken. The
-//! `availability` benchmark uses it too.
-
-#![cfg(all(target_os = "linux", target_env = "gnu"))]
+//! [`Testbed`]: three nodes under a steady load, whose disks, clocks and links can be broken.
 
 mod network;
 mod traffic;
@@ -16,14 +13,16 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use self::network::{DATABASE, Network, Upstream};
-pub(crate) use self::traffic::Request;
+pub use self::traffic::Request;
 use self::traffic::Traffic;
+use crate::cli::TOKEN;
+use crate::http::send;
 use crate::rig::Rig;
 
-pub(crate) const NODES: [&str; 3] = ["n1", "n2", "n3"];
+pub const NODES: [&str; 3] = ["n1", "n2", "n3"];
 
 /// Four times the default timeouts.
-pub(crate) const LONG_TIMEOUTS: [(&str, &str); 7] = [
+pub const LONG_TIMEOUTS: [(&str, &str); 7] = [
     ("raft.heartbeat_interval", "200ms"),
     ("raft.election_timeout_min", "2s"),
     ("raft.election_timeout_max", "4s"),
@@ -35,17 +34,16 @@ pub(crate) const LONG_TIMEOUTS: [(&str, &str); 7] = [
 
 /// Where the logs and the entities are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Backend {
+pub enum Backend {
     Raft,
     RaftAndPostgres,
     EtcdAndPostgres,
-    #[allow(dead_code, reason = "the tests have a `Fleet` for it")]
     Postgres,
 }
 
 /// A fault of a node that keeps running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum GrayFailure {
+pub enum GrayFailure {
     /// Each sync takes this many milliseconds longer.
     SlowDisk(usize),
     /// The node cannot reach PostgreSQL, or else the leader of the log with the entities.
@@ -55,9 +53,9 @@ pub(crate) enum GrayFailure {
     ClockAhead,
 }
 
-pub(crate) struct Testbed {
-    pub(crate) rig: Rig,
-    pub(crate) postgres: Option<postgres::Server>,
+pub struct Testbed {
+    pub rig: Rig,
+    pub postgres: Option<postgres::Server>,
     _etcd: Option<etcd::Server>,
     network: Network,
     proxies: Vec<String>,
@@ -66,7 +64,7 @@ pub(crate) struct Testbed {
 
 impl Testbed {
     /// Starts the nodes with the default timeouts, unless `configure` changes them.
-    pub(crate) async fn start(backend: Backend, configure: impl FnOnce(&mut Rig)) -> Self {
+    pub async fn start(backend: Backend, configure: impl FnOnce(&mut Rig)) -> Self {
         let mut rig = Rig::new(3, 0);
         let mut network = Network::default();
         let mut proxies = Vec::new();
@@ -113,12 +111,12 @@ impl Testbed {
         testbed
     }
 
-    pub(crate) fn start_traffic(&mut self, rate: u32) {
+    pub fn start_traffic(&mut self, rate: u32) {
         self.traffic = Some(Traffic::start(&self.rig, rate));
     }
 
     /// Stops the load, checks that no request has had its effect twice, and returns the requests.
-    pub(crate) async fn finish_traffic(&mut self) -> Vec<Request> {
+    pub async fn finish_traffic(&mut self) -> Vec<Request> {
         let traffic = self.traffic.take().expect("the load runs");
         traffic.finish(&self.rig).await
     }
@@ -131,10 +129,10 @@ impl Testbed {
     }
 
     /// Returns the result of `greenroom status`, or `null` if the node does not respond.
-    pub(crate) async fn status(&self, node: usize) -> Value {
+    pub async fn status(&self, node: usize) -> Value {
         let address = self.rig.nodes[NODES[node]].admin;
         let request = self.rig.client.get(format!("http://{address}/v1/status"));
-        let (_, body) = crate::rig::send(request.bearer_auth(crate::rig::TOKEN)).await;
+        let (_, body) = send(request.bearer_auth(TOKEN)).await;
         serde_json::from_str(&body).unwrap_or_default()
     }
 
@@ -150,7 +148,7 @@ impl Testbed {
     }
 
     /// Waits until all nodes are ready, and have their share of the shards.
-    pub(crate) async fn wait_until_settled(&self) {
+    pub async fn wait_until_settled(&self) {
         for (node, name) in NODES.into_iter().enumerate() {
             self.wait_until_ready(node).await;
             let has_shards = async || self.status(node).await["shards"].as_u64() >= Some(4);
@@ -159,7 +157,7 @@ impl Testbed {
     }
 
     /// Returns the node that leads `log`.
-    pub(crate) async fn leader_of(&self, log: &str) -> usize {
+    pub async fn leader_of(&self, log: &str) -> usize {
         let mut leader = None;
         let is_known = async || {
             let status = self.status(0).await;
@@ -174,7 +172,7 @@ impl Testbed {
     }
 
     /// Returns the node that coordinates the shards. With Raft, it then leads all logs.
-    pub(crate) async fn concentrate_leaders(&self) -> usize {
+    pub async fn concentrate_leaders(&self) -> usize {
         let leader = self.leader_of("greenroom.shards").await;
         let transfer = format!("transfer-leader {}", NODES[leader]);
         let is_done = async || self.rig.cli("n1").run(&transfer).await.is_ok();
@@ -187,7 +185,7 @@ impl Testbed {
 
     /// Ends a node with `signal`, and starts it again after `downtime` with the current program and
     /// settings. It gets requests until it has exited, and again once it is ready.
-    pub(crate) async fn restart(&mut self, node: usize, signal: Signal, downtime: Duration) {
+    pub async fn restart(&mut self, node: usize, signal: Signal, downtime: Duration) {
         let has_succeeded = self.rig.stop(NODES[node], signal).await;
         assert_eq!(has_succeeded, signal == Signal::TERM, "the exit status");
 
@@ -198,14 +196,14 @@ impl Testbed {
         (self.traffic.iter()).for_each(|traffic| traffic.set_in_service(node, true));
     }
 
-    pub(crate) async fn rolling_restart(&mut self) {
+    pub async fn rolling_restart(&mut self) {
         for node in 0..3 {
             self.restart(node, Signal::TERM, Duration::ZERO).await;
         }
     }
 
     /// Raises the timeouts one node at a time, and lowers them again.
-    pub(crate) async fn raise_and_lower_timeouts(&mut self) {
+    pub async fn raise_and_lower_timeouts(&mut self) {
         let before = self.rig.settings.clone();
         self.rig
             .settings
@@ -229,7 +227,7 @@ impl Testbed {
         self.rig.dir.path().join(format!("{}.{fault}", NODES[node]))
     }
 
-    pub(crate) async fn inject(&self, node: usize, failure: GrayFailure) {
+    pub async fn inject(&self, node: usize, failure: GrayFailure) {
         let create = |fault, len| fs::write(self.fault_file(node, fault), vec![0; len]);
         let cut = match failure {
             GrayFailure::SlowDisk(millis) => return create("slow", millis).expect("create a file"),
@@ -245,14 +243,14 @@ impl Testbed {
             .send_modify(|links| links.cut.extend(cut));
     }
 
-    pub(crate) fn heal(&self) {
+    pub fn heal(&self) {
         self.network.links.send_modify(|links| links.cut.clear());
         for (node, fault) in (0..3).flat_map(|node| [(node, "slow"), (node, "ahead")]) {
             _ = fs::remove_file(self.fault_file(node, fault));
         }
     }
 
-    pub(crate) fn set_round_trip_time(&self, time: Duration) {
+    pub fn set_round_trip_time(&self, time: Duration) {
         self.network
             .links
             .send_modify(|links| links.delay = time / 2);

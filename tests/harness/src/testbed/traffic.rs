@@ -9,21 +9,21 @@ use std::time::Duration;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
-use crate::rig::{Rig, send};
+use crate::http::send;
+use crate::rig::Rig;
 
 const COUNTERS: u64 = 64;
 
 /// One increment of a counter.
-#[allow(dead_code, reason = "only the benchmark reads the times")]
-pub(crate) struct Request {
+pub struct Request {
     number: u64,
     /// The time at which it was due.
-    pub(crate) start: Instant,
-    pub(crate) latency: Duration,
+    pub start: Instant,
+    pub latency: Duration,
     /// The node that got it last.
-    pub(crate) node: usize,
+    pub node: usize,
     /// The value of the counter, or the status and the body of the response.
-    pub(crate) result: Result<u64, String>,
+    pub result: Result<u64, String>,
 }
 
 pub(crate) struct Traffic {
