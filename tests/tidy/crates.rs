@@ -131,7 +131,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         &["greenroom", "greenroom-harness", "greenroom-support"],
     ),
     ("greenroom-launcher", &["greenroom"]),
-    ("greenroom-benches", FACADE_AND_CORE),
+    ("greenroom-benches", FACADE_CORE_AND_HARNESS),
     ("greenroom-cluster-example", FACADE_AND_LAUNCHER),
     ("greenroom-compile-fail", &["greenroom", "greenroom-macros"]),
     ("greenroom-examples", FACADE_AND_LAUNCHER),
@@ -161,6 +161,14 @@ const FACADE_AND_LAUNCHER: &[&str] = &["greenroom", "greenroom-launcher", "green
 
 /// For tests and benchmarks of the state machines, which the facade does not export.
 const FACADE_AND_CORE: &[&str] = &["greenroom", "greenroom-protocols-core", "greenroom-support"];
+
+/// For those of them that also run nodes as processes, or proxy connections.
+const FACADE_CORE_AND_HARNESS: &[&str] = &[
+    "greenroom",
+    "greenroom-harness",
+    "greenroom-protocols-core",
+    "greenroom-support",
+];
 
 /// The sans-I/O crates, which must not wait, read a clock or generate randomness themselves.
 const SANS_IO_CRATES: [&str; 2] = ["greenroom-machine", "greenroom-protocols-core"];

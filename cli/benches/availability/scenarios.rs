@@ -1,12 +1,12 @@
 //! The faults, the soak test and the report.
 
-use std::fs;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Parser;
 use greenroom_harness::Rig;
+use greenroom_harness::process::Resources;
 use greenroom_harness::testbed::{Backend, GrayFailure, LONG_TIMEOUTS, NODES, Request, Testbed};
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
@@ -309,10 +309,10 @@ async fn soak(args: &Args, name: &str, backend: Backend, duration: Duration) {
 }
 
 fn usage(rig: &Rig) -> String {
-    let process = format!("/proc/{}", rig.pid(NODES[2]).as_raw_nonzero());
-    let status = fs::read_to_string(format!("{process}/status")).expect("the node runs");
-    let rss = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    let descriptors = fs::read_dir(format!("{process}/fd")).expect("the node runs");
-    let rss = rss.expect("the node runs").trim();
-    format!("RSS {rss}, {} descriptors", descriptors.count())
+    let resources = rig.process(NODES[2]).resources().expect("the node runs");
+    let Resources {
+        rss_kib,
+        descriptors,
+    } = resources;
+    format!("RSS {rss_kib} kB, {descriptors} descriptors")
 }

@@ -247,7 +247,7 @@ async fn nodes_survive_a_wrong_clock_and_a_lack_of_file_descriptors() {
         let current = Some(128);
         let maximum = Some(128);
         prlimit(
-            Some(rig.pid(name)),
+            Some(rig.process(name).pid()),
             Resource::Nofile,
             Rlimit { current, maximum },
         )
@@ -286,13 +286,16 @@ async fn idle_connections_do_not_hold_up_the_admin_api() {
     rig.start(&["n1"]).await;
 
     // With the second limit, the descriptors run out before the node has its 64 connections.
-    let used = std::fs::read_dir(format!("/proc/{}/fd", rig.pid("n1").as_raw_nonzero()));
+    let used = std::fs::read_dir(format!(
+        "/proc/{}/fd",
+        rig.process("n1").pid().as_raw_nonzero()
+    ));
     let used = used.unwrap().count() as u64;
     for limit in [used + 500, used + 20] {
         let current = Some(limit);
         let maximum = Some(limit);
         let limit = Rlimit { current, maximum };
-        prlimit(Some(rig.pid("n1")), Resource::Nofile, limit).unwrap();
+        prlimit(Some(rig.process("n1").pid()), Resource::Nofile, limit).unwrap();
 
         let mut idle = Vec::new();
         for _ in 0..200 {

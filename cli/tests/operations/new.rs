@@ -8,13 +8,14 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, StatusCode, Uri};
-use greenroom_harness::http::send;
-use greenroom_harness::{Cli, DEADLINE, assert_contains};
-use greenroom_support::child::Process;
+use greenroom_harness::http::{self, send};
+use greenroom_harness::process::NodeProcess;
+use greenroom_harness::{Cli, assert_contains};
 use greenroom_support::ports;
 use greenroom_support::postgres::Server;
 use greenroom_support::programs::example;
 use greenroom_support::wait::eventually;
+use rustix::process::Signal;
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
@@ -95,7 +96,7 @@ pub(crate) async fn generate(parent: &Path, name: &str) -> PathBuf {
 pub(crate) struct Node {
     http: SocketAddr,
     admin: SocketAddr,
-    pub(crate) process: Process,
+    pub(crate) process: NodeProcess,
 }
 
 impl Node {
@@ -120,17 +121,17 @@ impl Node {
         Self {
             http,
             admin,
-            process: Process::spawn(&mut command),
+            process: NodeProcess::spawn(command),
         }
     }
 
     async fn stop(&mut self) {
-        self.process.signal("TERM");
+        self.process.signal(Signal::TERM);
         assert_eq!(self.exit_code().await, Some(0));
     }
 
     async fn exit_code(&mut self) -> Option<i32> {
-        self.process.wait_for_exit(DEADLINE).await.code()
+        self.process.exited().await.code()
     }
 
     fn cli(&self, project: &Path) -> Cli {
@@ -145,9 +146,7 @@ impl Node {
     }
 
     fn get(&self, path: &str) -> reqwest::RequestBuilder {
-        let client = reqwest::Client::builder().no_proxy().timeout(TIMEOUT);
-        let client = client.build().expect("a client");
-        client.get(format!("http://{}{path}", self.http))
+        http::client(TIMEOUT).get(format!("http://{}{path}", self.http))
     }
 
     pub(crate) async fn check_out_tea(&self, cart: &str) {
@@ -200,7 +199,7 @@ async fn order_across_a_crash(
     first.expect("POST /carts/ann/checkout", 409, "Empty").await;
     first.expect(&add(2), 200, r#""tea":2"#).await;
     first.expect("POST /carts/ann/checkout", 200, "").await;
-    first.process.kill();
+    first.process.child.kill();
 
     let node = next();
     for (request, status, text) in [
@@ -312,7 +311,7 @@ async fn backup_of_a_running_service_restores_its_unfinished_work() {
     let path = project.display();
     cli.ok(&format!("backup save {path}/shop.backup")).await;
     node.check_out_tea("lost").await;
-    node.process.kill();
+    node.process.child.kill();
 
     fs::remove_dir_all(project.join("greenroom-data")).unwrap();
     let target = format!("--node n0 --data-dir {path}/greenroom-data --cluster-id 1");

@@ -116,7 +116,7 @@ async fn waiting_orders_move_between_stores_and_shard_counts() {
                 .await;
         }
 
-        node.process.kill();
+        node.process.child.kill();
         let state = || files(&project.join(id.to_string()));
         let before = state();
         let exported = cli.json(&export).await;

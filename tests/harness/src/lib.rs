@@ -19,13 +19,16 @@ mod cli;
 pub mod http;
 #[cfg(feature = "rig")]
 pub mod load;
+pub mod ports;
+pub mod process;
 #[cfg(feature = "rig")]
 mod rig;
 #[cfg(all(feature = "rig", target_os = "linux", target_env = "gnu"))]
 pub mod testbed;
 
+pub use self::process::DEADLINE;
 #[cfg(feature = "rig")]
 pub use self::{
     cli::{Cli, TOKEN, assert_contains},
-    rig::{DEADLINE, Node, Rig, program},
+    rig::{Node, Rig, program},
 };

@@ -1,31 +1,27 @@
 //! [`Rig`]: a cluster of `test_node` processes.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::time::Duration;
 
-use greenroom_support::child::Process;
 use greenroom_support::programs::example;
 use greenroom_support::wait::eventually;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::cli::{Cli, TOKEN};
 use crate::http::{self, send};
-
-/// How long any condition may take on a starved machine.
-pub const DEADLINE: Duration = Duration::from_secs(120);
+use crate::process::{DEADLINE, Log, NodeProcess};
 
 /// One node, whose addresses stay the same across restarts.
 pub struct Node {
     pub address: SocketAddr,
     pub http: SocketAddr,
     pub admin: SocketAddr,
-    process: Option<Process>,
+    process: Option<NodeProcess>,
+    log: Log,
     /// The length of the log when the process was started.
     log_start: usize,
 }
@@ -70,15 +66,18 @@ impl Rig {
             address
         };
 
+        let dir = TempDir::new().expect("create a directory");
         let nodes = (1..=count).map(|number| {
+            let name = format!("n{number}");
             let node = Node {
                 address: address(),
                 http: address(),
                 admin: address(),
                 process: None,
+                log: Log::new(dir.path(), &name),
                 log_start: 0,
             };
-            (format!("n{number}"), node)
+            (name, node)
         });
 
         let settings = [
@@ -88,8 +87,8 @@ impl Rig {
         ];
 
         let mut rig = Self {
-            dir: TempDir::new().expect("create a directory"),
             nodes: nodes.collect(),
+            dir,
             settings: settings.map(|(key, value)| (key, value.to_owned())).into(),
             env: BTreeMap::new(),
             program: program("test_node"),
@@ -126,10 +125,14 @@ impl Rig {
         self.env.extend(env);
     }
 
-    pub fn pid(&self, name: &str) -> Pid {
-        let id = self.nodes[name].process.as_ref().map(Process::id);
-        let pid = id.and_then(|id| Pid::from_raw(id.try_into().ok()?));
-        pid.expect("the node was started")
+    pub fn process(&self, name: &str) -> &NodeProcess {
+        let process = self.nodes[name].process.as_ref();
+        process.expect("the node was started")
+    }
+
+    fn take_process(&mut self, name: &str) -> NodeProcess {
+        let node = self.nodes.get_mut(name).expect("a known node");
+        node.process.take().expect("the node was started")
     }
 
     pub fn data_dir(&self, name: &str) -> PathBuf {
@@ -138,16 +141,13 @@ impl Rig {
 
     /// Returns what all runs of the node have logged.
     pub fn log(&self, name: &str) -> String {
-        fs::read_to_string(self.dir.path().join(format!("{name}.log"))).unwrap_or_default()
+        self.nodes[name].log.read()
     }
 
     /// Starts the process of a node, without waiting for it. `{node}` in a setting is its name.
     pub fn spawn(&mut self, name: &str) {
-        let log = self.dir.path().join(format!("{name}.log"));
-        let log = File::options().create(true).append(true).open(log);
-        let log_start = self.log(name).len();
         let node = self.nodes.get_mut(name).expect("a known node");
-        node.log_start = log_start;
+        node.log_start = node.log.read().len();
 
         let mut command = Command::new(&self.program);
         let own = [
@@ -167,39 +167,31 @@ impl Rig {
         }
 
         command.args(["--http", &node.http.to_string()]);
-        command.current_dir(self.dir.path()).env("NO_COLOR", "1");
-        command
-            .stdout(Stdio::null())
-            .stderr(log.expect("open the log"));
-        node.process = Some(Process::spawn(&mut command));
+        command.current_dir(self.dir.path());
+        node.process = Some(NodeProcess::spawn_with_log(command, &node.log));
     }
 
     /// Starts nodes, and waits until they are ready and serve requests.
     pub async fn start(&mut self, names: &[&str]) {
         names.iter().for_each(|name| self.spawn(name));
         for name in names {
-            let is_serving = async || {
-                self.get(name, "/counters/probe").await.0 == 200
-                    && self.get(name, "/readyz").await.0 == 200
-            };
+            let is_serving = async || self.is_serving(name).await;
             eventually(&format!("{name} is ready"), is_serving).await;
         }
     }
 
+    pub(crate) async fn is_serving(&self, name: &str) -> bool {
+        self.get(name, "/counters/probe").await.0 == 200 && self.get(name, "/readyz").await.0 == 200
+    }
+
     /// Sends `signal` to a node, and returns whether it then exits with 0.
     pub async fn stop(&mut self, name: &str, signal: Signal) -> bool {
-        kill_process(self.pid(name), signal).expect("send the signal");
-        let node = self.nodes.get_mut(name).expect("a known node");
-        let mut process = node.process.take().expect("the node was started");
-        process.wait_for_exit(DEADLINE).await.success()
+        self.take_process(name).stop(signal).await.success()
     }
 
     /// Waits until a node exits with 1 by itself, and returns what this run has logged.
     pub async fn failure(&mut self, name: &str) -> String {
-        let node = self.nodes.get_mut(name).expect("a known node");
-        let mut process = node.process.take().expect("the node was started");
-        assert_eq!(process.wait_for_exit(DEADLINE).await.code(), Some(1));
-
+        assert_eq!(self.take_process(name).exited().await.code(), Some(1));
         self.log(name).split_off(self.nodes[name].log_start)
     }
 

@@ -1,8 +1,8 @@
 //! [`Process`]: a child process that does not outlive its test.
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, ExitStatus};
-use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -16,7 +16,7 @@ const OUTPUT_TIMEOUT: Duration = Duration::from_secs(60);
 ///
 /// If the command pipes stdout or stderr, a thread reads the pipe, so that the process never blocks
 /// on it. [`wait_for_line`](Self::wait_for_line) and [`remaining_output`](Self::remaining_output)
-/// return that output. All methods panic instead of returning an error.
+/// return that output. Most methods panic instead of returning an error.
 pub struct Process {
     child: Child,
     program: String,
@@ -76,6 +76,18 @@ impl Process {
         lines.map(|line| line + "\n").collect()
     }
 
+    /// Blocks for up to `limit` until the process prints a line, and returns it.
+    pub fn line_within(&self, limit: Duration) -> Result<String, RecvTimeoutError> {
+        let output = self.output.lock().unwrap_or_else(PoisonError::into_inner);
+        output.recv_timeout(limit)
+    }
+
+    /// Writes `line` to stdin, which the command must pipe. Fails if the process has exited.
+    pub fn write_line(&self, line: &str) -> io::Result<()> {
+        let mut stdin = self.child.stdin.as_ref().expect("stdin is piped");
+        writeln!(stdin, "{line}")
+    }
+
     /// Closes stdin, if the command pipes it.
     pub fn close_stdin(&mut self) {
         self.child.stdin = None;
@@ -101,6 +113,11 @@ impl Process {
         self.child.try_wait().expect("get the status of a process")
     }
 
+    /// Blocks until the process exits, without a time limit.
+    pub fn block_until_exit(&mut self) -> ExitStatus {
+        self.child.wait().expect("wait for a process")
+    }
+
     /// Waits for up to `limit` until the process exits. The clock must not be paused.
     pub async fn wait_for_exit(&mut self, limit: Duration) -> ExitStatus {
         let what = format!("{} exits", self.program);
@@ -112,10 +129,8 @@ impl Process {
     }
 
     /// Returns `None` if the pipes are closed, or if no line arrives in time.
-    fn next_line(&mut self) -> Option<String> {
-        let output = self.output.get_mut();
-        let output = output.unwrap_or_else(PoisonError::into_inner);
-        output.recv_timeout(OUTPUT_TIMEOUT).ok()
+    fn next_line(&self) -> Option<String> {
+        self.line_within(OUTPUT_TIMEOUT).ok()
     }
 }
 

@@ -19,7 +19,6 @@ use crate::callers::TIMEOUT;
 use crate::ledger::{self, ACTIVE, Ledger, LedgerCalls as _};
 use crate::load::Outcomes;
 use crate::node::Request;
-use crate::process::NodeProcess;
 use crate::quota::Quota;
 use crate::report::{self, Row, row};
 use crate::testbed::{Layout, Testbed, pause};
@@ -95,7 +94,7 @@ fn leaders(testbed: &Testbed) -> Result<Vec<BTreeMap<String, Value>>, BoxError> 
 fn round(layout: Layout, cpus: Option<f64>, seconds: u64) -> Result<Row, BoxError> {
     let duration = Duration::from_secs(seconds);
     let mut testbed = Testbed::start(layout)?;
-    let processes = testbed.nodes.iter().map(NodeProcess::pid).collect();
+    let processes = Vec::from_iter(testbed.nodes.iter().map(|node| node.process.pid()));
     let quota = cpus.map(|cpus| Quota::start(processes, cpus));
 
     let owners = |testbed: &Testbed| testbed.nodes[0].call::<Vec<Option<String>>>(&Request::Owners);

@@ -1,13 +1,12 @@
-//! [`NodeProcess`]: a child process that runs a node.
+//! [`BenchNode`]: a child process that runs a node, and answers requests on its standard input.
 
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::process::{Child, Command, Stdio};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::env;
+use std::process::{Command, Stdio};
+use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
-use std::{env, thread};
 
 use greenroom_benches::BoxError;
-use rustix::process::Pid;
+use greenroom_harness::process::NodeProcess;
 use serde::de::DeserializeOwned;
 
 use crate::node::Request;
@@ -17,39 +16,25 @@ use crate::usage::Usage;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// A node that gets `SIGKILL` on drop. It reads its first request once it has started.
-pub struct NodeProcess {
+pub struct BenchNode {
     name: String,
-    child: Child,
-    answers: Receiver<String>,
+    pub process: NodeProcess,
 }
 
-impl NodeProcess {
+impl BenchNode {
     /// Starts the node `name` with the TOML document `config`.
     pub fn spawn(name: String, config: &str) -> Result<Self, BoxError> {
-        let mut child = Command::new(env::current_exe()?)
-            .args(["serve", config])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()?;
-        let stdout = BufReader::new(child.stdout.take().ok_or("stdout is not piped")?);
-        let (sender, answers) = mpsc::sync_channel(1);
-        let mut lines = stdout.lines().map_while(Result::ok);
-        thread::spawn(move || lines.try_for_each(|line| sender.send(line)));
+        let mut command = Command::new(env::current_exe()?);
+        command.args(["serve", config]);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
 
-        Ok(Self {
-            name,
-            child,
-            answers,
-        })
-    }
-
-    pub fn pid(&self) -> Pid {
-        Pid::from_child(&self.child)
+        let process = NodeProcess::spawn(command);
+        Ok(Self { name, process })
     }
 
     pub fn send(&self, request: &Request) -> Result<(), BoxError> {
-        let mut stdin = self.child.stdin.as_ref().ok_or("stdin is not piped")?;
-        let sent = writeln!(stdin, "{}", serde_json::to_string(request)?);
+        let line = serde_json::to_string(request)?;
+        let sent = self.process.child.write_line(&line);
         sent.map_err(|error| format!("{} has exited: {error}", self.name).into())
     }
 
@@ -58,7 +43,7 @@ impl NodeProcess {
         &self,
         timeout: Duration,
     ) -> Result<Option<T>, BoxError> {
-        match self.answers.recv_timeout(timeout) {
+        match self.process.child.line_within(timeout) {
             Ok(line) => Ok(Some(serde_json::from_str(&line)?)),
             Err(RecvTimeoutError::Timeout) => Ok(None),
             Err(RecvTimeoutError::Disconnected) => Err(format!("{} has exited", self.name).into()),
@@ -89,13 +74,5 @@ impl NodeProcess {
             written,
             dirtied,
         })
-    }
-}
-
-impl Drop for NodeProcess {
-    fn drop(&mut self) {
-        // The child may already have exited.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

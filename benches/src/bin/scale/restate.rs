@@ -2,10 +2,10 @@
 //! Restate.
 
 use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use axum::Router;
@@ -17,6 +17,8 @@ use greenroom::durable::{StepError, TaskOutcome, Update};
 use greenroom::prelude::*;
 use greenroom::saga::Sagas;
 use greenroom_benches::{BoxError, clock};
+use greenroom_harness::ports;
+use greenroom_support::child::Process;
 use tempfile::TempDir;
 
 use crate::ledger::{self, ACTIVE, Ledger, LedgerCalls as _};
@@ -260,8 +262,9 @@ pub async fn serve(
 /// A server with the default settings, and the process of its service. Both are killed on drop.
 struct Restate {
     port: u16,
-    processes: Vec<Child>,
-    data: TempDir,
+    // The processes are dropped before their files.
+    _processes: [Process; 2],
+    _data: TempDir,
 }
 
 impl Restate {
@@ -276,20 +279,11 @@ impl Restate {
             return Err(format!("Restate is missing; run `npm install` in {FILES}").into());
         }
 
-        let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
-        let ports: Vec<_> = (24_000..32_000).filter(is_free).take(4).collect();
-
-        let [port, admin, fabric, service] = ports[..].try_into()?;
-        let processes = Vec::new();
+        let [port, admin, fabric, service] = ports::below_ephemeral(4)[..].try_into()?;
         let data = tempfile::tempdir()?;
-        let mut this = Self {
-            port,
-            processes,
-            data,
-        };
 
         let mut server = Command::new(program);
-        server.arg("--base-dir").arg(this.data.path()).envs([
+        server.arg("--base-dir").arg(data.path()).envs([
             ("RESTATE_BIND_ADDRESS", format!("127.0.0.1:{fabric}")),
             ("RESTATE_ADMIN__BIND_ADDRESS", format!("127.0.0.1:{admin}")),
             ("RESTATE_INGRESS__BIND_ADDRESS", format!("127.0.0.1:{port}")),
@@ -305,11 +299,8 @@ impl Restate {
         let mut node = Command::new("node");
         node.args([format!("{FILES}/service.cjs"), service.to_string()]);
 
-        for command in [&mut server, node.env("RESTATE_LOGGING", "ERROR")] {
-            let child = command.stdout(Stdio::null()).spawn();
-            this.processes
-                .push(child.map_err(|error| format!("cannot run {command:?}: {error}"))?);
-        }
+        let commands = [&mut server, node.env("RESTATE_LOGGING", "ERROR")];
+        let processes = commands.map(|command| Process::spawn(command.stdout(Stdio::null())));
 
         retry(
             admin,
@@ -322,7 +313,11 @@ impl Restate {
             retry(port, &format!("/counter/{key}/entries"), "null")?;
         }
 
-        Ok(this)
+        Ok(Self {
+            port,
+            _processes: processes,
+            _data: data,
+        })
     }
 }
 
@@ -336,14 +331,4 @@ fn retry(port: u16, path: &str, json: &str) -> Result<(), BoxError> {
     }
 
     Ok(())
-}
-
-impl Drop for Restate {
-    fn drop(&mut self) {
-        for process in &mut self.processes {
-            // It may already have exited.
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-    }
 }

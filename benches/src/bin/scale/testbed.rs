@@ -1,12 +1,12 @@
 //! [`Testbed`]: the processes, files and databases of one cluster, and the load on it.
 
 use std::fmt::Write as _;
-use std::net::TcpListener;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use greenroom_benches::{BoxError, clock};
+use greenroom_harness::ports;
 use greenroom_support::postgres::Server;
 use serde_json::json;
 use tempfile::TempDir;
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use crate::ledger::{self, ACTIVE};
 use crate::load::{Load, Outcomes, WAIT_TIMEOUT};
 use crate::node::Request;
-use crate::process::NodeProcess;
+use crate::process::BenchNode;
 
 /// The default of `sharding.shard_count`.
 const SHARDS: usize = 256;
@@ -61,7 +61,7 @@ impl Layout {
 
 pub struct Testbed {
     // The nodes are dropped before their databases and files.
-    pub nodes: Vec<NodeProcess>,
+    pub nodes: Vec<BenchNode>,
     pub servers: Vec<Server>,
     directory: TempDir,
     backend: Backend,
@@ -91,8 +91,6 @@ impl Testbed {
             |_| Server::start_with_options("-c max_connections=300 -c max_prepared_transactions=1");
         let servers: Option<_> = (0..layout.databases).map(server).collect();
 
-        // An outgoing connection could take an ephemeral port while its node is down.
-        let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
         let mut testbed = Self {
             nodes: Vec::new(),
             servers: servers.ok_or("this case requires PostgreSQL; install it")?,
@@ -102,10 +100,7 @@ impl Testbed {
             shards: SHARDS,
             cluster_id: 0,
             settings: settings.to_owned(),
-            ports: (24_000..32_000)
-                .filter(is_free)
-                .take(layout.nodes)
-                .collect(),
+            ports: ports::below_ephemeral(layout.nodes),
             next: 0,
             entities: ACTIVE,
             total: Outcomes::default(),
@@ -126,7 +121,7 @@ impl Testbed {
     /// Starts the first node that is not running, without waiting for it.
     pub fn spawn_next(&mut self) -> Result<(), BoxError> {
         let index = self.nodes.len();
-        let node = NodeProcess::spawn(name(index), &self.config(index)?)?;
+        let node = BenchNode::spawn(name(index), &self.config(index)?)?;
         self.nodes.push(node);
         Ok(())
     }

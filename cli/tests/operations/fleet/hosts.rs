@@ -1,17 +1,17 @@
 //! [`Fleet`]: the nodes, two PgBouncers, and a primary with its synchronous standby.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
-use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use greenroom_harness::http::{self, send};
+use greenroom_harness::process::{Log, NodeProcess};
 use greenroom_harness::{DEADLINE, program};
-use greenroom_support::child::Process;
 use greenroom_support::namespaces::Namespaces;
 use greenroom_support::postgres::{PgBouncer, Server};
 use greenroom_support::wait::{Wait, eventually};
+use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -32,7 +32,7 @@ const REMOVAL_DELAY: Duration = Duration::from_millis(200);
 
 pub(super) struct Fleet {
     // The processes are dropped before their databases and namespaces.
-    nodes: BTreeMap<usize, Node>,
+    nodes: BTreeMap<usize, NodeProcess>,
     _poolers: Vec<PgBouncer>,
     servers: [Server; 2],
     primary: usize,
@@ -44,11 +44,6 @@ pub(super) struct Fleet {
     pub(super) client: reqwest::Client,
     /// The URLs of the nodes that get requests.
     pub(super) in_service: watch::Sender<BTreeSet<String>>,
-}
-
-struct Node {
-    process: Process,
-    log: PathBuf,
 }
 
 impl Fleet {
@@ -109,20 +104,14 @@ impl Fleet {
              target_session_attrs=primary"
         );
 
-        let log = self
-            .logs
-            .path()
-            .join(format!("{:03}-on-{host}", self.spawned));
         let mut command = self.namespaces.command(host, &program("test_node"));
         command.args(["--http", "0.0.0.0:8080"]);
-        command
-            .env("GREENROOM__POSTGRES__URL", url)
-            .env("NO_COLOR", "1");
-        command.current_dir(&self.workspace).stdout(Stdio::null());
-        command.stderr(File::create(&log).expect("create the log"));
+        command.env("GREENROOM__POSTGRES__URL", url);
+        command.current_dir(&self.workspace);
 
-        let process = Process::spawn(&mut command);
-        self.nodes.insert(host, Node { process, log });
+        let log = Log::new(self.logs.path(), &format!("{:03}-on-{host}", self.spawned));
+        self.nodes
+            .insert(host, NodeProcess::spawn_with_log(command, &log));
         host
     }
 
@@ -145,7 +134,7 @@ impl Fleet {
     async fn wait_for_node(&mut self, host: usize) {
         let url = self.url(host);
         let is_ready = async || {
-            let process = &mut self.nodes.get_mut(&host).expect("it has a node").process;
+            let process = &mut self.nodes.get_mut(&host).expect("it has a node").child;
             assert_eq!(process.exit_status(), None, "host {host} has exited");
 
             for path in ["/starts", "/readyz"] {
@@ -178,7 +167,7 @@ impl Fleet {
         eventually("all nodes have their shards", has_settled).await;
     }
 
-    fn remove(&mut self, host: usize) -> Node {
+    fn remove(&mut self, host: usize) -> NodeProcess {
         let url = self.url(host);
         self.in_service.send_modify(|urls| _ = urls.remove(&url));
         self.nodes.remove(&host).expect("the host has a node")
@@ -189,19 +178,19 @@ impl Fleet {
         let mut nodes = Vec::from_iter(hosts.iter().map(|host| self.remove(*host)));
         sleep(REMOVAL_DELAY).await;
 
-        nodes.iter().for_each(|node| node.process.signal("TERM"));
-        for Node { process, log } in &mut nodes {
-            let status = process.wait_for_exit(DEADLINE).await;
-            assert!(status.success(), "{} has {status}", log.display());
+        nodes.iter().for_each(|node| node.signal(Signal::TERM));
+        for (host, node) in hosts.iter().zip(&mut nodes) {
+            let status = node.exited().await;
+            assert!(status.success(), "host {host} has {status}");
         }
     }
 
     pub(super) fn kill(&mut self, host: usize) {
-        self.remove(host).process.kill();
+        self.remove(host).child.kill();
     }
 
-    pub(super) fn signal(&self, host: usize, name: &str) {
-        self.nodes[&host].process.signal(name);
+    pub(super) fn signal(&self, host: usize, signal: Signal) {
+        self.nodes[&host].signal(signal);
     }
 
     /// Drops all packets between `host` and the `others` for `duration`. Clients reach it still.

@@ -8,6 +8,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use greenroom_support::postgres::is_root;
+use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
 use self::clients::{Clients, Mix};
@@ -61,9 +62,9 @@ async fn inject(fleet: &mut Fleet, fault: Fault, host: usize, duration: Duration
             fleet.stop(&[host]).await;
         }
         Fault::Pause => {
-            fleet.signal(host, "STOP");
+            fleet.signal(host, Signal::STOP);
             sleep(duration).await;
-            fleet.signal(host, "CONT");
+            fleet.signal(host, Signal::CONT);
         }
         Fault::CutFromNodes => fleet.cut(host, &fleet.hosts(), duration).await,
         Fault::CutFromOneNode => fleet.cut(host, &[other], duration).await,

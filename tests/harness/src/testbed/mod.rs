@@ -141,8 +141,7 @@ impl Testbed {
         let name = NODES[node];
         let is_ready = async || {
             assert!(!rig.log(name).contains("Error: "), "{name} has exited");
-            rig.get(name, "/counters/probe").await.0 == 200
-                && rig.get(name, "/readyz").await.0 == 200
+            rig.is_serving(name).await
         };
         eventually(&format!("{name} is ready"), is_ready).await;
     }

@@ -5,15 +5,16 @@
 mod clients;
 pub mod parcels;
 
-use std::net::TcpListener;
-use std::process::{Child, Command};
+use std::process::Command;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use std::{env, fs, thread};
+use std::{env, thread};
 
 use greenroom_benches::{BoxError, check_eq, clock};
+use greenroom_harness::ports;
+use greenroom_harness::process::NodeProcess;
 use greenroom_support::postgres::Server;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use tokio::runtime::Runtime;
 
 use self::clients::Clients;
@@ -67,21 +68,11 @@ enum Fault {
     CloseConnections,
 }
 
-/// A process of the service, which gets `SIGKILL` on drop.
-struct Node {
-    command: Command,
-    child: Child,
-}
-
 pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
     let server = Server::start().ok_or("this case requires PostgreSQL; install it")?;
 
-    // An outgoing connection could take an ephemeral port while its node is down.
-    let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
-    let ports: Vec<_> = (24_000..32_000).filter(is_free).take(NODES).collect();
-    let nodes = ports
-        .iter()
-        .map(|port| Node::start(&server, *port, options));
+    let ports = ports::below_ephemeral(NODES);
+    let nodes = ports.iter().map(|port| start_node(&server, *port, options));
     let mut nodes = nodes.collect::<Result<Vec<_>, _>>()?;
 
     let runtime = Runtime::new()?;
@@ -110,7 +101,7 @@ pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
     })?;
 
     for node in &mut nodes {
-        if let Some(status) = node.child.try_wait()? {
+        if let Some(status) = node.child.exit_status() {
             return Err(format!("a node has ended by itself: {status}").into());
         }
     }
@@ -133,38 +124,36 @@ impl Options {
     }
 }
 
-fn inject(fault: Fault, nodes: &mut [Node], server: &Server) -> Result<(), BoxError> {
+fn inject(fault: Fault, nodes: &mut [NodeProcess], server: &Server) -> Result<(), BoxError> {
     match fault {
         Fault::Kill(index) => {
-            nodes[index].signal(Signal::KILL)?;
-            nodes[index].child.wait()?;
+            nodes[index].child.kill();
             pause(OUTAGE);
-            nodes[index].restart()
+            nodes[index].restart();
         }
         Fault::Pause(index) => {
-            nodes[index].signal(Signal::STOP)?;
+            nodes[index].signal(Signal::STOP);
             pause(OUTAGE);
-            nodes[index].signal(Signal::CONT)
+            nodes[index].signal(Signal::CONT);
         }
         Fault::Deploy(index) => {
-            nodes[index].signal(Signal::TERM)?;
-            let status = nodes[index].child.wait()?;
+            nodes[index].signal(Signal::TERM);
+            let status = nodes[index].child.block_until_exit();
             if !status.success() {
                 return Err(format!("a shutdown has failed: {status}").into());
             }
-            nodes[index].restart()
+            nodes[index].restart();
         }
-        Fault::CloseConnections => {
-            server.psql(CLOSE_CONNECTIONS);
-            Ok(())
-        }
+        Fault::CloseConnections => server.psql(CLOSE_CONNECTIONS),
     }
+
+    Ok(())
 }
 
 fn sample(
     minute: u32,
     fault: Option<Fault>,
-    node: &Node,
+    node: &NodeProcess,
     clients: &Clients,
     server: &Server,
 ) -> Result<Row, BoxError> {
@@ -173,12 +162,7 @@ fn sample(
     let p99 = latencies.get(latencies.len() * 99 / 100);
     let p99 = p99.ok_or("no request has been answered for a minute")?;
 
-    let process = format!("/proc/{}", node.child.id());
-    let status = fs::read_to_string(format!("{process}/status"))?;
-    let rss = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    let rss = rss.ok_or("the first node has ended")?;
-    let rss_kib: f64 = rss.trim_end_matches("kB").trim().parse()?;
-
+    let resources = node.resources()?;
     let store_bytes: f64 = server.query(STORE_SIZE).parse()?;
     let records: u64 = server
         .query("SELECT count(*) FROM greenroom_parcels.greenroom_records")
@@ -190,46 +174,26 @@ fn sample(
         "steps": latencies.len(),
         "retries": clients.retries.swap(0, Ordering::Relaxed),
         "p99_ms": p99.as_secs_f64() * 1e3,
-        "rss_mb": rss_kib * 1_024.0 / 1e6,
-        "descriptors": fs::read_dir(format!("{process}/fd"))?.count(),
+        "rss_mb": resources.rss_kib as f64 * 1_024.0 / 1e6,
+        "descriptors": resources.descriptors,
         "store_mb": store_bytes / 1e6,
         "records": records,
     })
 }
 
-impl Node {
-    /// Starts a node. Only the `port` differs between them, because they share a host.
-    fn start(server: &Server, port: u16, options: &Options) -> Result<Self, BoxError> {
-        let retention = MINUTE * options.retention_minutes;
+/// Starts a node. Only the `port` differs between them, because they share a host.
+fn start_node(server: &Server, port: u16, options: &Options) -> Result<NodeProcess, BoxError> {
+    let retention = MINUTE * options.retention_minutes;
 
-        let mut command = Command::new(env::current_exe()?);
-        command.arg("parcels").envs([
-            ("GREENROOM__CLUSTER__NAME", "parcels".to_owned()),
-            ("GREENROOM__NODE__LISTEN", "127.0.0.1:0".to_owned()),
-            ("GREENROOM__POSTGRES__URL", server.connection_string()),
-            ("PARCELS_CARRIER_URL", server.connection_string()),
-            ("PARCELS_HTTP", format!("127.0.0.1:{port}")),
-            ("PARCELS_RETENTION_SECONDS", retention.as_secs().to_string()),
-        ]);
+    let mut command = Command::new(env::current_exe()?);
+    command.arg("parcels").envs([
+        ("GREENROOM__CLUSTER__NAME", "parcels".to_owned()),
+        ("GREENROOM__NODE__LISTEN", "127.0.0.1:0".to_owned()),
+        ("GREENROOM__POSTGRES__URL", server.connection_string()),
+        ("PARCELS_CARRIER_URL", server.connection_string()),
+        ("PARCELS_HTTP", format!("127.0.0.1:{port}")),
+        ("PARCELS_RETENTION_SECONDS", retention.as_secs().to_string()),
+    ]);
 
-        let child = command.spawn()?;
-        Ok(Self { command, child })
-    }
-
-    fn signal(&self, signal: Signal) -> Result<(), BoxError> {
-        Ok(kill_process(Pid::from_child(&self.child), signal)?)
-    }
-
-    fn restart(&mut self) -> Result<(), BoxError> {
-        self.child = self.command.spawn()?;
-        Ok(())
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        // The child may already have exited.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+    Ok(NodeProcess::spawn(command))
 }
