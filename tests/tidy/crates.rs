@@ -144,6 +144,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "greenroom-integration-tests",
         &[
             "greenroom",
+            "greenroom-harness",
             "greenroom-protocols",
             "greenroom-protocols-core",
             "greenroom-support",

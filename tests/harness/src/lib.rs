@@ -21,6 +21,7 @@ pub mod http;
 pub mod load;
 pub mod ports;
 pub mod process;
+pub mod proxy;
 #[cfg(feature = "rig")]
 mod rig;
 #[cfg(all(feature = "rig", target_os = "linux", target_env = "gnu"))]

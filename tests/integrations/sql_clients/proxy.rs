@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
+use greenroom_harness::proxy::{self, ANY_PORT, Incoming, Upstream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::time::sleep;
 
 const CANCEL_REQUEST_CODE: [u8; 4] = 80_877_102_u32.to_be_bytes();
@@ -29,19 +29,17 @@ struct State {
 
 impl Proxy {
     pub(crate) async fn start(socket: PathBuf) -> io::Result<Self> {
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let listener = proxy::Proxy::bind(ANY_PORT, Upstream::Unix(socket)).await?;
         let proxy = Self {
-            port: listener.local_addr()?.port(),
+            port: listener.address().port(),
             state: Arc::default(),
         };
 
         let state = Arc::clone(&proxy.state);
-        tokio::spawn(async move {
-            while let Ok((client, _)) = listener.accept().await {
-                state.connections.fetch_add(1, SeqCst);
-                tokio::spawn(forward(client, socket.clone(), Arc::clone(&state)));
-            }
-        });
+        tokio::spawn(listener.run(move |incoming| {
+            state.connections.fetch_add(1, SeqCst);
+            forward(incoming, Arc::clone(&state))
+        }));
 
         Ok(proxy)
     }
@@ -62,9 +60,8 @@ impl Proxy {
     }
 }
 
-async fn forward(mut client: TcpStream, socket: PathBuf, state: Arc<State>) -> io::Result<()> {
-    client.set_nodelay(true)?;
-    let mut server = UnixStream::connect(socket).await?;
+async fn forward(incoming: Incoming, state: Arc<State>) -> io::Result<()> {
+    let (mut client, mut server) = incoming.connect().await?;
 
     let mut request = [0; 4096];
     let mut reply = [0; 4096];

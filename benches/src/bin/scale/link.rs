@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use futures::future::try_join;
 use greenroom_benches::{BoxError, clock};
+use greenroom_harness::proxy::{ANY_PORT, Incoming, Proxy, Upstream};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::sync::Mutex;
 use tokio::time::sleep_until;
 
@@ -23,15 +23,11 @@ const CREDIT: Duration = Duration::from_millis(20);
 
 /// Starts a link to the server at `socket`, and returns a connection string that uses it.
 pub async fn start(socket: PathBuf) -> Result<String, BoxError> {
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let port = listener.local_addr()?.port();
+    let proxy = Proxy::bind(ANY_PORT, Upstream::Unix(socket)).await?;
+    let port = proxy.address().port();
 
     let free_at = Arc::new(Mutex::new(clock::now()));
-    tokio::spawn(async move {
-        while let Ok((client, _)) = listener.accept().await {
-            tokio::spawn(forward(client, socket.clone(), Arc::clone(&free_at)));
-        }
-    });
+    tokio::spawn(proxy.run(move |incoming| forward(incoming, Arc::clone(&free_at))));
 
     Ok(format!(
         "host=127.0.0.1 port={port} user=greenroom dbname=postgres sslmode=disable"
@@ -39,15 +35,10 @@ pub async fn start(socket: PathBuf) -> Result<String, BoxError> {
 }
 
 /// Forwards one connection. `free_at` is when the link has carried all chunks so far.
-async fn forward(
-    mut client: TcpStream,
-    socket: PathBuf,
-    free_at: Arc<Mutex<Instant>>,
-) -> io::Result<()> {
-    client.set_nodelay(true)?;
-    let mut server = UnixStream::connect(socket).await?;
+async fn forward(incoming: Incoming, free_at: Arc<Mutex<Instant>>) -> io::Result<()> {
+    let (mut client, server) = incoming.connect().await?;
     let (mut from_client, mut to_client) = client.split();
-    let (mut from_server, mut to_server) = server.split();
+    let (mut from_server, mut to_server) = tokio::io::split(server);
 
     let requests = async {
         let mut chunk = vec![0; CHUNK_SIZE];

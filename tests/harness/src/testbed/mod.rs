@@ -12,11 +12,12 @@ use greenroom_support::{etcd, postgres};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use self::network::{DATABASE, Network, Upstream};
+use self::network::{DATABASE, Network};
 pub use self::traffic::Request;
 use self::traffic::Traffic;
 use crate::cli::TOKEN;
 use crate::http::send;
+use crate::proxy::Upstream;
 use crate::rig::Rig;
 
 pub const NODES: [&str; 3] = ["n1", "n2", "n3"];

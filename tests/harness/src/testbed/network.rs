@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::io::{self, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
+
+use crate::proxy::{ANY_PORT, Incoming, Proxy, Upstream};
 
 /// The number of the database. The nodes are numbered from 0.
 pub(crate) const DATABASE: usize = usize::MAX;
@@ -23,12 +23,6 @@ pub(crate) struct Links {
     pub(crate) cut: BTreeSet<[usize; 2]>,
     /// The delay in each direction between two nodes.
     pub(crate) delay: Duration,
-}
-
-#[derive(Clone)]
-pub(crate) enum Upstream {
-    Tcp(SocketAddr),
-    Unix(PathBuf),
 }
 
 #[derive(Default)]
@@ -45,30 +39,26 @@ impl Network {
             Upstream::Tcp(SocketAddr::V4(node)) => {
                 SocketAddr::from(((node.ip().to_bits() | 128).to_be_bytes(), node.port()))
             }
-            _ => SocketAddr::from(([127, 0, 0, 1], 0)),
+            _ => ANY_PORT,
         };
 
-        let listener = TcpListener::bind(address).await.expect("a free port");
-        let address = listener.local_addr();
+        let proxy = Proxy::bind(address, upstream).await.expect("a free port");
+        let address = proxy.address();
 
         let links = self.links.subscribe();
-        self.proxies.spawn(async move {
-            let mut connections = JoinSet::new();
-            while let Ok((client, source)) = listener.accept().await {
-                while connections.try_join_next().is_some() {}
-                let IpAddr::V4(source) = source.ip() else {
-                    continue;
-                };
+        self.proxies.spawn(proxy.run(move |incoming| {
+            let IpAddr::V4(source) = incoming.source.ip() else {
+                unreachable!("the proxy has an IPv4 address");
+            };
 
-                let link = Link {
-                    ends: [usize::from(source.octets()[3]) - 1, to],
-                    links: links.clone(),
-                };
-                connections.spawn(link.serve(client, upstream.clone()));
-            }
-        });
+            let link = Link {
+                ends: [usize::from(source.octets()[3]) - 1, to],
+                links: links.clone(),
+            };
+            link.serve(incoming)
+        }));
 
-        address.expect("a bound address")
+        address
     }
 }
 
@@ -85,21 +75,10 @@ impl Link {
         _ = links.wait_for(is_up).await;
     }
 
-    async fn serve(self, client: TcpStream, upstream: Upstream) -> io::Result<()> {
+    async fn serve(self, incoming: Incoming) -> io::Result<()> {
         self.wait_while_cut().await;
-        client.set_nodelay(true)?;
+        let (client, server) = incoming.connect().await?;
 
-        match upstream {
-            Upstream::Unix(path) => self.join(client, UnixStream::connect(path).await?).await,
-            Upstream::Tcp(address) => {
-                let server = TcpStream::connect(address).await?;
-                server.set_nodelay(true)?;
-                self.join(client, server).await
-            }
-        }
-    }
-
-    async fn join(&self, client: TcpStream, server: impl AsyncRead + AsyncWrite) -> io::Result<()> {
         let client = io::split(client);
         let server = io::split(server);
         let up = self.forward(client.0, server.1);
