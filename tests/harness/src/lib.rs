@@ -19,6 +19,7 @@ mod cli;
 pub mod http;
 #[cfg(feature = "rig")]
 pub mod load;
+pub mod open_loop;
 pub mod ports;
 pub mod process;
 pub mod proxy;

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
 use greenroom_benches::{BoxError, clock};
+use greenroom_harness::open_loop;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::task::JoinSet;
-use tokio::time::{sleep_until, timeout_at};
+use tokio::time::timeout_at;
 
 use crate::ledger::{self, ACTIVE, EVENT_SIZE};
 
@@ -67,13 +67,11 @@ impl Callers {
 
     /// Sends a call at each time of `schedule`, whether or not the earlier ones have ended.
     pub async fn open_loop(&self, schedule: Vec<Instant>) -> Result<Vec<Call>, BoxError> {
-        let mut calls = JoinSet::new();
-        for (number, due) in schedule.into_iter().enumerate() {
-            sleep_until(due.into()).await;
-            calls.spawn(self.clone().call(number as u64, due));
-        }
-
-        calls.join_all().await.into_iter().collect()
+        let schedule = schedule.into_iter().map(Into::into);
+        let calls = open_loop::run(schedule, |number, due| {
+            self.clone().call(number, due.into())
+        });
+        calls.await.into_iter().collect()
     }
 
     /// The timeout starts at `due`, so a late caller cannot hide a delay.

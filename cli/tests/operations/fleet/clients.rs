@@ -1,17 +1,17 @@
 //! [`Clients`]: an open-loop load on a [`Fleet`], and the check of its history.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::iter;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use greenroom::unstable::sim::check::{CallId, History, Model, linearizable};
 use greenroom_harness::DEADLINE;
 use greenroom_harness::http::send;
+use greenroom_harness::open_loop::OpenLoop;
 use greenroom_support::wait::Wait;
 use reqwest::Method;
 use tokio::sync::watch;
-use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 
 use super::hosts::Fleet;
@@ -68,14 +68,13 @@ impl Model for Cell {
 
 pub(super) struct Clients {
     shared: Arc<Shared>,
-    task: JoinHandle<()>,
+    requests: OpenLoop<()>,
 }
 
 struct Shared {
     client: reqwest::Client,
     in_service: watch::Receiver<BTreeSet<String>>,
     started: Instant,
-    is_stopped: AtomicBool,
     record: Mutex<Record>,
 }
 
@@ -95,12 +94,18 @@ impl Clients {
             client: fleet.client.clone(),
             in_service: fleet.in_service.subscribe(),
             started: Instant::now(),
-            is_stopped: AtomicBool::new(false),
             record: Mutex::default(),
         });
 
-        let task = tokio::spawn(Arc::clone(&shared).run(mix));
-        Self { shared, task }
+        // Each pause starts after the last request, so no burst follows when this process stalls.
+        let later = iter::repeat_with(|| Instant::now() + INTERVAL);
+        let schedule = iter::once(Instant::now()).chain(later);
+        let requests = OpenLoop::start(schedule, {
+            let shared = Arc::clone(&shared);
+            move |number, _| Arc::clone(&shared).request(number + 1, mix)
+        });
+
+        Self { shared, requests }
     }
 
     /// Waits until each counter has answered an increment that began after this call.
@@ -122,8 +127,7 @@ impl Clients {
         reason = "it shows how much the test has checked"
     )]
     pub(super) async fn finish(self) -> Vec<String> {
-        self.shared.is_stopped.store(true, Ordering::Relaxed);
-        self.task.await.expect("no client has found a violation");
+        self.requests.finish().await;
 
         let record = std::mem::take(&mut *self.shared.record());
         if let Err(violation) = linearizable(&record.history) {
@@ -141,19 +145,6 @@ impl Clients {
 impl Shared {
     fn record(&self) -> MutexGuard<'_, Record> {
         self.record.lock().expect("no client has panicked")
-    }
-
-    async fn run(self: Arc<Self>, mix: Mix) {
-        let mut requests = JoinSet::new();
-        for number in (1..).take_while(|_| !self.is_stopped.load(Ordering::Relaxed)) {
-            requests.spawn(Arc::clone(&self).request(number, mix));
-            while let Some(result) = requests.try_join_next() {
-                result.expect("no request has panicked");
-            }
-            sleep(INTERVAL).await;
-        }
-
-        requests.join_all().await;
     }
 
     async fn request(self: Arc<Self>, number: u64, mix: Mix) {

@@ -1,15 +1,16 @@
 //! [`Traffic`]: an open-loop load on three nodes, behind a load balancer.
 
 use std::collections::BTreeSet;
+use std::iter;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
-use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 use crate::http::send;
+use crate::open_loop::OpenLoop;
 use crate::rig::Rig;
 
 const COUNTERS: u64 = 64;
@@ -28,14 +29,13 @@ pub struct Request {
 
 pub(crate) struct Traffic {
     balancer: Arc<Balancer>,
-    task: JoinHandle<Vec<Request>>,
+    requests: OpenLoop<Request>,
 }
 
 struct Balancer {
     client: reqwest::Client,
     /// Each node, and whether it is in service.
     nodes: Vec<(SocketAddr, AtomicBool)>,
-    is_stopped: AtomicBool,
 }
 
 impl Traffic {
@@ -45,30 +45,15 @@ impl Traffic {
         let balancer = Arc::new(Balancer {
             client: rig.client.clone(),
             nodes: nodes.map(|node| (node.http, true.into())).collect(),
-            is_stopped: false.into(),
         });
 
+        let interval = Duration::from_secs(1) / rate;
+        let schedule = iter::successors(Some(Instant::now()), move |due| Some(*due + interval));
         let shared = Arc::clone(&balancer);
-        let task = tokio::spawn(async move {
-            let mut running = JoinSet::new();
-            let mut finished = Vec::new();
-            let mut start = Instant::now();
-            for number in (0..).take_while(|_| !shared.is_stopped.load(SeqCst)) {
-                sleep_until(start).await;
-                running.spawn(Arc::clone(&shared).request(number, start));
-                finished.extend(
-                    running
-                        .try_join_next()
-                        .map(|result| result.expect("no panic")),
-                );
-                start += Duration::from_secs(1) / rate;
-            }
+        let request = move |number, due| Arc::clone(&shared).request(number, due);
+        let requests = OpenLoop::start(schedule, request);
 
-            finished.extend(running.join_all().await);
-            finished
-        });
-
-        Self { balancer, task }
+        Self { balancer, requests }
     }
 
     pub(crate) fn set_in_service(&self, node: usize, is_in_service: bool) {
@@ -78,8 +63,7 @@ impl Traffic {
     /// Stops the load and returns its requests. Repeats those that have failed, and checks that
     /// each has then had its effect exactly once.
     pub(crate) async fn finish(self, rig: &Rig) -> Vec<Request> {
-        self.balancer.is_stopped.store(true, SeqCst);
-        let requests = self.task.await.expect("no panic");
+        let requests = self.requests.finish().await;
         let mut values = vec![BTreeSet::new(); COUNTERS as usize];
         let mut repeated = Vec::new();
         for Request { number, result, .. } in &requests {
