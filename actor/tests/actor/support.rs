@@ -11,6 +11,7 @@ use greenroom::prelude::*;
 use greenroom::supervision::{RestartType, Strategy};
 use greenroom_resilience::backoff::{Backoff, Jitter};
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 /// The behavior of one start of a `TestActor`. Starts that are not scripted succeed.
 #[derive(Debug, Clone, Copy)]
@@ -22,10 +23,36 @@ pub(crate) enum StartBehavior {
     FactoryPanics,
 }
 
+/// The action that a `Command::Block` handler takes once it is released.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum HandlerAction {
+    Reply,
+    Fail,
+    Panic,
+    /// Calls `ctx.stop()`, yields, and then replies.
+    Finish,
+    /// Calls `ctx.stop()`, yields, and then fails.
+    FinishAndFail,
+}
+
 /// The message type of `TestActor`.
 pub(crate) enum Command {
     /// Logs `NAME N`.
     Log(u32),
+    /// Records the number, apart from the log. See `Harness::handled`.
+    Record(u32),
+    /// Records the number and replies with it.
+    Get(u32, Reply<u32>),
+    /// Replies with the numbers that this instance has recorded.
+    GetRecorded(Reply<Vec<u32>>),
+    /// Waits for `Harness::release`.
+    Wait,
+    /// Waits for `Harness::release`, then takes the action. A reply is like that to `Get`.
+    Block(u32, HandlerAction, Reply<u32>),
+    /// Stores the reply in this instance, for `SendRetained`.
+    RetainReply(Reply<u32>),
+    /// Sends the number on the stored reply.
+    SendRetained(u32),
     Fail,
     Panic,
     /// Calls `ctx.stop()`.
@@ -36,6 +63,16 @@ pub(crate) enum Command {
     GetInstance(Reply<u32>),
     /// Runs a closure in the handler. See `exec`.
     Exec(Script),
+}
+
+impl Command {
+    /// Returns the number that this command records, or 0.
+    pub(crate) fn number(&self) -> u32 {
+        match self {
+            Self::Record(number) | Self::Get(number, _) | Self::Block(number, ..) => *number,
+            _ => 0,
+        }
+    }
 }
 
 type Script =
@@ -115,13 +152,37 @@ impl TestActorSpec {
 }
 
 /// A shared event log, and the references of all test actors by name.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(crate) struct Harness {
     log: Arc<Mutex<Vec<String>>>,
     actors: Arc<Mutex<BTreeMap<&'static str, ActorRef<Command>>>>,
+    handled: Arc<Mutex<Vec<u32>>>,
+    /// Has a permit for each release that no handler has used yet.
+    gate: Arc<Semaphore>,
+}
+
+impl Default for Harness {
+    fn default() -> Self {
+        Self {
+            log: Arc::default(),
+            actors: Arc::default(),
+            handled: Arc::default(),
+            gate: Arc::new(Semaphore::new(0)),
+        }
+    }
 }
 
 impl Harness {
+    /// Returns the numbers that all actors have recorded, in order.
+    pub(crate) fn handled(&self) -> Vec<u32> {
+        self.handled.lock().clone()
+    }
+
+    /// Unblocks one handler of `Command::Wait` or `Command::Block`.
+    pub(crate) fn release(&self) {
+        self.gate.add_permits(1);
+    }
+
     pub(crate) fn log(&self, line: impl Into<String>) {
         self.log.lock().push(line.into());
     }
@@ -190,8 +251,15 @@ impl Harness {
                 harness: harness.clone(),
                 start_behavior: start,
                 instance,
+                recorded: Vec::new(),
+                retained: None,
             }
         }
+    }
+
+    /// Returns a factory for a test that reads only the recorded numbers, and not the log.
+    pub(crate) fn recorder(&self) -> impl FnMut() -> TestActor + Send + 'static + use<> {
+        self.factory(&spec("recorder"))
     }
 
     /// Spawns the actor that `spec` describes, along with its children.
@@ -215,11 +283,23 @@ pub(crate) struct TestActor {
     harness: Harness,
     start_behavior: StartBehavior,
     instance: u32,
+    recorded: Vec<u32>,
+    retained: Option<Reply<u32>>,
 }
 
 impl TestActor {
     fn log(&self, event: impl std::fmt::Display) {
         self.harness.log(format!("{} {event}", self.spec.name));
+    }
+
+    fn record(&mut self, number: u32) {
+        self.recorded.push(number);
+        self.harness.handled.lock().push(number);
+    }
+
+    async fn wait_for_release(&self) {
+        let permit = self.harness.gate.acquire().await;
+        permit.expect("the semaphore is never closed").forget();
     }
 }
 
@@ -261,6 +341,37 @@ impl Actor for TestActor {
     async fn handle(&mut self, command: Command, ctx: &mut Context<Self>) -> ActorResult {
         match command {
             Command::Log(number) => self.log(number),
+            Command::Record(number) => self.record(number),
+            Command::Get(number, reply) => {
+                self.record(number);
+                reply.send(number);
+            }
+            Command::GetRecorded(reply) => reply.send(self.recorded.clone()),
+            Command::Wait => self.wait_for_release().await,
+            Command::Block(number, action, reply) => {
+                self.wait_for_release().await;
+                if matches!(action, HandlerAction::Finish | HandlerAction::FinishAndFail) {
+                    ctx.stop();
+                    tokio::task::yield_now().await;
+                }
+
+                match action {
+                    HandlerAction::Reply | HandlerAction::Finish => {
+                        self.record(number);
+                        reply.send(number);
+                    }
+                    HandlerAction::Fail | HandlerAction::FinishAndFail => {
+                        return Err(Failure::message("failed after release"));
+                    }
+                    HandlerAction::Panic => panic!("panicked after release"),
+                }
+            }
+            Command::RetainReply(reply) => self.retained = Some(reply),
+            Command::SendRetained(number) => {
+                if let Some(reply) = self.retained.take() {
+                    reply.send(number);
+                }
+            }
             Command::Fail => return Err(Failure::message("injected failure")),
             Command::Panic => panic!("injected failure"),
             Command::Finish => ctx.stop(),
@@ -274,6 +385,15 @@ impl Actor for TestActor {
         }
 
         Ok(())
+    }
+
+    fn describe(command: &Command) -> &'static str {
+        match command {
+            Command::Record(_) => "Record",
+            Command::Get(..) => "Get",
+            Command::Block(..) => "Block",
+            _ => "Other",
+        }
     }
 
     async fn signal(&mut self, signal: Signal, _ctx: &mut Context<Self>) -> ActorResult {
@@ -338,6 +458,11 @@ pub(crate) fn secs(seconds: u64) -> Duration {
 /// Sleeps for `duration`. On a paused clock, all other tasks run until they are idle first.
 pub(crate) async fn sleep(duration: Duration) {
     tokio::time::sleep(duration).await;
+}
+
+/// Runs all tasks until they are idle, by sleeping for 1 ms on the paused clock.
+pub(crate) async fn settle() {
+    sleep(ms(1)).await;
 }
 
 /// Polls `future` once and returns whether it is pending.

@@ -6,18 +6,18 @@ use greenroom::prelude::*;
 use greenroom::{DeadLetterReason, DeadLetters, Outcome};
 use greenroom_resilience::deadline::Deadline;
 
-use crate::delivery::recorder::{HandlerAction, Harness, Msg, settle};
 use crate::delivery::scenario::spawn_ask;
+use crate::support::{Command, HandlerAction, Harness, settle};
 
 /// Spawns an actor and blocks it in a handler until `Harness::release` is called.
-async fn spawn_busy() -> (System, Harness, ActorRef<Msg>, DeadLetters) {
+async fn spawn_busy() -> (System, Harness, ActorRef<Command>, DeadLetters) {
     let system = System::new("deadline");
     let dead_letters = system.dead_letters(10);
-    let harness = Harness::new();
-    let actor = system.spawn("busy", harness.factory()).await.unwrap();
+    let harness = Harness::default();
+    let actor = system.spawn("busy", harness.recorder()).await.unwrap();
     let actor_clone = actor.clone();
     tokio::spawn(async move {
-        let blocking_ask = actor_clone.ask(|reply| Msg::Block(0, HandlerAction::Reply, reply));
+        let blocking_ask = actor_clone.ask(|reply| Command::Block(0, HandlerAction::Reply, reply));
         blocking_ask.timeout(Duration::from_secs(100)).await
     });
 
@@ -29,7 +29,7 @@ async fn spawn_busy() -> (System, Harness, ActorRef<Msg>, DeadLetters) {
 async fn ask_that_expires_while_queued_is_never_handled() {
     let (system, harness, actor, mut dead_letters) = spawn_busy().await;
     let error = actor
-        .ask(|reply| Msg::Get(1, reply))
+        .ask(|reply| Command::Get(1, reply))
         .timeout(Duration::from_millis(50))
         .await
         .unwrap_err();
@@ -49,14 +49,14 @@ async fn ask_that_expires_while_queued_is_never_handled() {
 #[tokio::test(start_paused = true)]
 async fn ask_after_task_deadline_is_not_sent() {
     let system = System::new("deadline");
-    let harness = Harness::new();
-    let actor = system.spawn("idle", harness.factory()).await.unwrap();
+    let harness = Harness::default();
+    let actor = system.spawn("idle", harness.recorder()).await.unwrap();
     let deadline = Deadline::after(Duration::from_millis(50));
     let late = deadline.scope(async {
-        let in_time = actor.ask(|reply| Msg::Get(1, reply)).await;
+        let in_time = actor.ask(|reply| Command::Get(1, reply)).await;
         assert!(in_time.is_ok(), "{in_time:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
-        actor.ask(|reply| Msg::Get(2, reply)).await.unwrap_err()
+        actor.ask(|reply| Command::Get(2, reply)).await.unwrap_err()
     });
 
     let error = late.await;
@@ -78,7 +78,7 @@ async fn ask_that_times_out_in_handler_has_unknown_outcome() {
     settle().await;
 
     let error = actor
-        .ask(|reply| Msg::Block(1, HandlerAction::Reply, reply))
+        .ask(|reply| Command::Block(1, HandlerAction::Reply, reply))
         .timeout(Duration::from_millis(50))
         .await
         .unwrap_err();
@@ -93,7 +93,7 @@ async fn ask_that_times_out_in_handler_has_unknown_outcome() {
 #[tokio::test(start_paused = true)]
 async fn cancelled_queued_ask_is_never_handled() {
     let (system, harness, actor, _) = spawn_busy().await;
-    let response = spawn_ask(&actor, |reply| Msg::Get(1, reply));
+    let response = spawn_ask(&actor, |reply| Command::Get(1, reply));
     settle().await;
     response.abort();
     settle().await;
@@ -107,8 +107,12 @@ async fn cancelled_queued_ask_is_never_handled() {
 async fn tell_that_expires_while_queued_is_dropped_and_counted() {
     let (system, harness, actor, mut dead_letters) = spawn_busy().await;
     let timeout = Duration::from_millis(50);
-    actor.tell(Msg::Record(1)).deadline(timeout).await.unwrap();
-    actor.tell(Msg::Record(2)).await.unwrap();
+    actor
+        .tell(Command::Record(1))
+        .deadline(timeout)
+        .await
+        .unwrap();
+    actor.tell(Command::Record(2)).await.unwrap();
     tokio::time::sleep(timeout).await;
     harness.release();
     settle().await;
@@ -120,7 +124,10 @@ async fn tell_that_expires_while_queued_is_dropped_and_counted() {
 
     let dead_letter = dead_letters.try_recv().unwrap();
     assert!(matches!(dead_letter.reason, DeadLetterReason::Expired));
-    assert!(matches!(dead_letter.take_message(), Some(Msg::Record(1))));
+    assert!(matches!(
+        dead_letter.take_message(),
+        Some(Command::Record(1))
+    ));
     assert_eq!(system.dead_letter_counts().expired, 1);
 }
 
@@ -128,7 +135,11 @@ async fn tell_that_expires_while_queued_is_dropped_and_counted() {
 async fn tell_within_its_deadline_is_handled() {
     let (system, harness, actor, _) = spawn_busy().await;
     let timeout = Duration::from_millis(50);
-    actor.tell(Msg::Record(1)).deadline(timeout).await.unwrap();
+    actor
+        .tell(Command::Record(1))
+        .deadline(timeout)
+        .await
+        .unwrap();
     harness.release();
     settle().await;
     assert_eq!(harness.handled(), [0, 1]);
@@ -140,7 +151,7 @@ async fn ask_expires_at_task_deadline() {
     let (_system, _harness, actor, _) = spawn_busy().await;
     let start = tokio::time::Instant::now();
     let deadline = Deadline::after(Duration::from_millis(70));
-    let response = deadline.scope(actor.ask(|reply| Msg::Get(1, reply)));
+    let response = deadline.scope(actor.ask(|reply| Command::Get(1, reply)));
     assert!(matches!(response.await, Err(AskError::Expired)));
     assert_eq!(start.elapsed().as_millis(), 70);
 }

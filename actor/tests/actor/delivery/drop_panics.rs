@@ -7,7 +7,7 @@ use std::time::Duration;
 use greenroom::prelude::*;
 use tokio::time::Instant;
 
-use crate::delivery::recorder::settle;
+use crate::support::settle;
 
 /// Panics when dropped if the flag is `true`.
 struct PanicOnDrop(bool);

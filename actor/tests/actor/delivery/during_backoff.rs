@@ -8,23 +8,23 @@ use greenroom::supervision::Strategy;
 use greenroom_resilience::backoff::{Backoff, Jitter};
 use tokio::time::Instant;
 
-use crate::delivery::recorder::{Harness, Msg, settle};
 use crate::delivery::scenario::{AskHandle, spawn_ask};
+use crate::support::{Command, Harness, settle};
 
 /// Returns an actor that has just begun a backoff of 60 s, with two tells and an ask queued.
-async fn setup() -> (System, Harness, ActorRef<Msg>, AskHandle) {
+async fn setup() -> (System, Harness, ActorRef<Command>, AskHandle) {
     let delay = Duration::from_secs(60);
     let backoff = Backoff::exponential(delay..=delay).jitter(Jitter::None);
     let strategy = Strategy::one_for_one().backoff(backoff);
     let system = System::builder("waiting").supervision(strategy).build();
 
-    let harness = Harness::new();
-    let actor = system.spawn("actor", harness.factory()).await.unwrap();
-    for message in [Msg::Fail, Msg::Record(1), Msg::Record(2)] {
+    let harness = Harness::default();
+    let actor = system.spawn("actor", harness.recorder()).await.unwrap();
+    for message in [Command::Fail, Command::Record(1), Command::Record(2)] {
         actor.try_tell(message).unwrap();
     }
 
-    let response = spawn_ask(&actor, |reply| Msg::Get(3, reply));
+    let response = spawn_ask(&actor, |reply| Command::Get(3, reply));
     settle().await;
     assert!(
         !response.is_finished(),
@@ -40,8 +40,11 @@ async fn stop_during_backoff_hands_queued_messages_to_a_new_instance() {
     let start = Instant::now();
     actor.stop();
 
-    let later = actor.try_tell(Msg::Record(4));
-    assert!(matches!(later, Err(TrySendError::Stopped(Msg::Record(4)))));
+    let later = actor.try_tell(Command::Record(4));
+    assert!(matches!(
+        later,
+        Err(TrySendError::Stopped(Command::Record(4)))
+    ));
 
     // The backoff is cut to a fiftieth of the grace period.
     let (result, finished_at) = response.await.unwrap();
@@ -60,8 +63,11 @@ async fn kill_during_backoff_dead_letters_queued_messages() {
     let start = Instant::now();
     actor.kill();
 
-    let later = actor.try_tell(Msg::Record(4));
-    assert!(matches!(later, Err(TrySendError::Stopped(Msg::Record(4)))));
+    let later = actor.try_tell(Command::Record(4));
+    assert!(matches!(
+        later,
+        Err(TrySendError::Stopped(Command::Record(4)))
+    ));
 
     let (result, finished_at) = response.await.unwrap();
     assert!(matches!(result, Err(AskError::Stopped)), "{result:?}");
@@ -74,7 +80,10 @@ async fn kill_during_backoff_dead_letters_queued_messages() {
     for number in 1..4 {
         let dead_letter = dead_letters.try_recv().unwrap();
         assert!(matches!(dead_letter.reason, DeadLetterReason::Stopped));
-        assert_eq!(dead_letter.take_message::<Msg>().unwrap().number(), number);
+        assert_eq!(
+            dead_letter.take_message::<Command>().unwrap().number(),
+            number
+        );
     }
 
     assert!(dead_letters.try_recv().is_none());

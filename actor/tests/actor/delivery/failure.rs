@@ -4,8 +4,8 @@
 use greenroom::supervision::OnFailure;
 use greenroom::{AskError, DeadLetterReason, Outcome};
 
-use crate::delivery::recorder::HandlerAction;
 use crate::delivery::scenario::{ASKS, Report, Scenario, run_scenario};
+use crate::support::HandlerAction;
 
 async fn fail_with(decision: OnFailure) -> Report {
     run_scenario(Scenario::HandlerEnds(HandlerAction::Fail, decision)).await

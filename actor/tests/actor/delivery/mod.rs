@@ -10,7 +10,6 @@ mod during_backoff;
 mod failure;
 mod overflow;
 mod policy_panics;
-mod recorder;
 mod resume;
 mod scenario;
 mod sibling_restart;

@@ -5,13 +5,13 @@ use std::time::Duration;
 use greenroom::prelude::*;
 use greenroom::{DeadLetterReason, DeadLetters};
 
-use crate::delivery::recorder::{HandlerAction, Harness, Msg, settle};
 use crate::delivery::scenario::{AskHandle, spawn_ask};
+use crate::support::{Command, HandlerAction, Harness, settle};
 
 struct FullMailbox {
     system: System,
     harness: Harness,
-    actor: ActorRef<Msg>,
+    actor: ActorRef<Command>,
     dead_letters: DeadLetters,
     /// The ask that fills the mailbox.
     queued: AskHandle,
@@ -22,18 +22,18 @@ async fn full_mailbox(overflow: Overflow) -> FullMailbox {
     let system = System::new("overflow");
     let dead_letters = system.dead_letters(10);
 
-    let harness = Harness::new();
+    let harness = Harness::default();
     let actor = system
-        .spawn("full", harness.factory())
+        .spawn("full", harness.recorder())
         .mailbox(move |m| m.capacity(1).overflow(overflow))
         .await
         .unwrap();
     drop(spawn_ask(&actor, |reply| {
-        Msg::Block(0, HandlerAction::Reply, reply)
+        Command::Block(0, HandlerAction::Reply, reply)
     }));
 
     settle().await;
-    let queued = spawn_ask(&actor, |reply| Msg::Get(1, reply));
+    let queued = spawn_ask(&actor, |reply| Command::Get(1, reply));
     settle().await;
 
     FullMailbox {
@@ -59,11 +59,11 @@ async fn waiting_tell_returns_its_message_on_timeout() {
     let full = full_mailbox(Overflow::Wait).await;
     let sent = full
         .actor
-        .tell(Msg::Record(2))
+        .tell(Command::Record(2))
         .timeout(Duration::from_millis(10));
     assert!(matches!(
         sent.await,
-        Err(SendError::Timeout(Msg::Record(2)))
+        Err(SendError::Timeout(Command::Record(2)))
     ));
     assert_eq!(full.drain().await, [0, 1]);
     assert!(matches!(full.queued.await.unwrap().0, Ok(1)));
@@ -75,10 +75,10 @@ async fn waiting_tell_and_ask_proceed_when_capacity_frees_up() {
     let full = full_mailbox(Overflow::Wait).await;
     let actor = full.actor.clone();
     let asker = full.actor.clone();
-    let sent = tokio::spawn(async move { actor.tell(Msg::Record(2)).await.is_ok() });
+    let sent = tokio::spawn(async move { actor.tell(Command::Record(2)).await.is_ok() });
     settle().await;
 
-    let response = tokio::spawn(async move { asker.ask(|reply| Msg::Get(3, reply)).await });
+    let response = tokio::spawn(async move { asker.ask(|reply| Command::Get(3, reply)).await });
     settle().await;
     assert_eq!(full.drain().await, [0, 1, 2, 3]);
     assert!(sent.await.unwrap());
@@ -88,7 +88,7 @@ async fn waiting_tell_and_ask_proceed_when_capacity_frees_up() {
 #[tokio::test(start_paused = true)]
 async fn ask_that_times_out_waiting_for_capacity_returns_full() {
     let full = full_mailbox(Overflow::Wait).await;
-    let response = full.actor.ask(|reply| Msg::Get(2, reply));
+    let response = full.actor.ask(|reply| Command::Get(2, reply));
     let response = response.timeout(Duration::from_millis(10)).await;
     assert!(matches!(response, Err(AskError::Full)), "{response:?}");
     assert_eq!(full.drain().await, [0, 1]);
@@ -97,21 +97,21 @@ async fn ask_that_times_out_waiting_for_capacity_returns_full() {
 #[tokio::test(start_paused = true)]
 async fn try_tell_returns_full_immediately() {
     let full = full_mailbox(Overflow::Wait).await;
-    let sent = full.actor.try_tell(Msg::Record(2));
-    assert!(matches!(sent, Err(TrySendError::Full(Msg::Record(2)))));
+    let sent = full.actor.try_tell(Command::Record(2));
+    assert!(matches!(sent, Err(TrySendError::Full(Command::Record(2)))));
 }
 
 #[tokio::test(start_paused = true)]
 async fn reject_returns_full_immediately_for_tell_and_ask() {
     let full = full_mailbox(Overflow::Reject).await;
     let start = tokio::time::Instant::now();
-    let sent = full.actor.tell(Msg::Record(2)).await;
-    assert!(matches!(sent, Err(SendError::Full(Msg::Record(2)))));
+    let sent = full.actor.tell(Command::Record(2)).await;
+    assert!(matches!(sent, Err(SendError::Full(Command::Record(2)))));
 
-    let sent = full.actor.try_tell(Msg::Record(2));
-    assert!(matches!(sent, Err(TrySendError::Full(Msg::Record(2)))));
+    let sent = full.actor.try_tell(Command::Record(2));
+    assert!(matches!(sent, Err(TrySendError::Full(Command::Record(2)))));
 
-    let response = full.actor.ask(|reply| Msg::Get(2, reply)).await;
+    let response = full.actor.ask(|reply| Command::Get(2, reply)).await;
     assert!(matches!(response, Err(AskError::Full)));
     assert!(start.elapsed().is_zero());
     assert_eq!(full.drain().await, [0, 1]);
@@ -121,17 +121,20 @@ async fn reject_returns_full_immediately_for_tell_and_ask() {
 #[tokio::test(start_paused = true)]
 async fn drop_newest_drops_the_new_tell_or_ask() {
     let mut full = full_mailbox(Overflow::DropNewest).await;
-    assert!(full.actor.tell(Msg::Record(2)).await.is_ok());
-    assert!(full.actor.try_tell(Msg::Record(3)).is_ok());
+    assert!(full.actor.tell(Command::Record(2)).await.is_ok());
+    assert!(full.actor.try_tell(Command::Record(3)).is_ok());
 
-    let response = full.actor.ask(|reply| Msg::Get(4, reply)).await;
+    let response = full.actor.ask(|reply| Command::Get(4, reply)).await;
     assert!(matches!(response, Err(AskError::Full)), "{response:?}");
     assert_eq!(full.drain().await, [0, 1]);
 
     for number in [2, 3, 4] {
         let dead_letter = full.dead_letters.try_recv().unwrap();
         assert!(matches!(dead_letter.reason, DeadLetterReason::Overflow));
-        assert_eq!(dead_letter.take_message::<Msg>().unwrap().number(), number);
+        assert_eq!(
+            dead_letter.take_message::<Command>().unwrap().number(),
+            number
+        );
     }
 
     assert_eq!(full.system.dead_letter_counts().overflow, 3);
@@ -140,7 +143,7 @@ async fn drop_newest_drops_the_new_tell_or_ask() {
 #[tokio::test(start_paused = true)]
 async fn drop_oldest_fails_the_displaced_ask() {
     let mut full = full_mailbox(Overflow::DropOldest).await;
-    assert!(full.actor.tell(Msg::Record(2)).await.is_ok());
+    assert!(full.actor.tell(Command::Record(2)).await.is_ok());
 
     let displaced = full.queued.await.unwrap().0;
     assert!(
@@ -161,7 +164,7 @@ async fn drop_oldest_fails_the_displaced_ask() {
 #[tokio::test(start_paused = true)]
 async fn drop_oldest_accepts_and_answers_a_new_ask() {
     let full = full_mailbox(Overflow::DropOldest).await;
-    let response = spawn_ask(&full.actor, |reply| Msg::Get(2, reply));
+    let response = spawn_ask(&full.actor, |reply| Command::Get(2, reply));
     settle().await;
     assert_eq!(full.drain().await, [0, 2]);
     assert!(matches!(response.await.unwrap().0, Ok(2)));
@@ -170,21 +173,21 @@ async fn drop_oldest_accepts_and_answers_a_new_ask() {
 #[tokio::test(start_paused = true)]
 async fn coalesced_ask_is_displaced() {
     let system = System::new("coalesce");
-    let harness = Harness::new();
+    let harness = Harness::default();
     let actor = system
-        .spawn("actor", harness.factory())
-        .mailbox(|m| m.coalesce(|msg: &Msg| matches!(msg, Msg::Get(..)).then_some(1u64)))
+        .spawn("actor", harness.recorder())
+        .mailbox(|m| m.coalesce(|msg: &Command| matches!(msg, Command::Get(..)).then_some(1u64)))
         .await
         .unwrap();
     drop(spawn_ask(&actor, |reply| {
-        Msg::Block(0, HandlerAction::Reply, reply)
+        Command::Block(0, HandlerAction::Reply, reply)
     }));
 
     settle().await;
-    let first = spawn_ask(&actor, |reply| Msg::Get(1, reply));
+    let first = spawn_ask(&actor, |reply| Command::Get(1, reply));
     settle().await;
 
-    let second = spawn_ask(&actor, |reply| Msg::Get(2, reply));
+    let second = spawn_ask(&actor, |reply| Command::Get(2, reply));
     settle().await;
     assert!(matches!(first.await.unwrap().0, Err(AskError::Displaced)));
 

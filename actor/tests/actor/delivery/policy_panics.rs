@@ -3,18 +3,18 @@
 use greenroom::prelude::*;
 use greenroom::{MailboxConfig, Outcome};
 
-use crate::delivery::recorder::{HandlerAction, Harness, Msg, settle};
 use crate::delivery::scenario::spawn_ask;
+use crate::support::{Command, HandlerAction, Harness, settle};
 
 /// The message number that makes every policy closure panic.
 const POISON: u32 = 13;
 
-fn panic_on_poison(msg: &Msg) -> usize {
+fn panic_on_poison(msg: &Command) -> usize {
     assert!(msg.number() != POISON, "injected panic");
     0
 }
 
-type Configure = fn(MailboxConfig<Msg>) -> MailboxConfig<Msg>;
+type Configure = fn(MailboxConfig<Command>) -> MailboxConfig<Command>;
 
 const POLICIES: [(&str, Configure); 3] = [
     ("priority", |m| m.priority(2, panic_on_poison)),
@@ -28,29 +28,32 @@ const POLICIES: [(&str, Configure); 3] = [
 async fn policy_panic_returns_policy_error_for_tell_and_ask() {
     for (name, configure) in POLICIES {
         let system = System::new("policies");
-        let harness = Harness::new();
-        let actor = system.spawn("actor", harness.factory()).mailbox(configure);
+        let harness = Harness::default();
+        let actor = system.spawn("actor", harness.recorder()).mailbox(configure);
         let actor = actor.await.unwrap();
-        let sent = actor.tell(Msg::Record(POISON)).await;
+        let sent = actor.tell(Command::Record(POISON)).await;
         assert!(
-            matches!(sent, Err(SendError::Unprocessable(Msg::Record(POISON)))),
+            matches!(sent, Err(SendError::Unprocessable(Command::Record(POISON)))),
             "{name}"
         );
 
-        let sent = actor.try_tell(Msg::Record(POISON));
+        let sent = actor.try_tell(Command::Record(POISON));
         assert!(
-            matches!(sent, Err(TrySendError::Unprocessable(Msg::Record(POISON)))),
+            matches!(
+                sent,
+                Err(TrySendError::Unprocessable(Command::Record(POISON)))
+            ),
             "{name}"
         );
 
-        let response = actor.ask(|reply| Msg::Get(POISON, reply)).await;
+        let response = actor.ask(|reply| Command::Get(POISON, reply)).await;
         let Err(error @ AskError::Unprocessable) = response else {
             panic!("{name}: {response:?}")
         };
 
         assert_eq!(error.outcome(), Outcome::Refused);
         assert!(
-            matches!(actor.ask(|reply| Msg::Get(1, reply)).await, Ok(1)),
+            matches!(actor.ask(|reply| Command::Get(1, reply)).await, Ok(1)),
             "{name}"
         );
         assert_eq!(harness.handled(), [1], "{name}");
@@ -66,24 +69,24 @@ async fn policy_panic_returns_policy_error_for_tell_and_ask() {
 async fn policy_panic_returns_waiting_message_and_frees_the_slot() {
     for (name, configure) in POLICIES {
         let system = System::new("policies");
-        let harness = Harness::new();
-        let actor = system.spawn("actor", harness.factory());
+        let harness = Harness::default();
+        let actor = system.spawn("actor", harness.recorder());
         let actor = actor
             .mailbox(move |m| configure(m.capacity(1)))
             .await
             .unwrap();
         drop(spawn_ask(&actor, |reply| {
-            Msg::Block(0, HandlerAction::Reply, reply)
+            Command::Block(0, HandlerAction::Reply, reply)
         }));
 
         settle().await;
-        actor.try_tell(Msg::Record(1)).unwrap();
+        actor.try_tell(Command::Record(1)).unwrap();
         let bad = actor.clone();
         let good = actor.clone();
-        let bad = tokio::spawn(async move { bad.tell(Msg::Record(POISON)).await });
+        let bad = tokio::spawn(async move { bad.tell(Command::Record(POISON)).await });
         settle().await;
 
-        let good = tokio::spawn(async move { good.tell(Msg::Record(2)).await });
+        let good = tokio::spawn(async move { good.tell(Command::Record(2)).await });
         settle().await;
         harness.release();
         assert!(
@@ -100,11 +103,11 @@ async fn policy_panic_returns_waiting_message_and_frees_the_slot() {
 #[tokio::test(start_paused = true)]
 async fn panic_in_mailbox_config_fails_the_spawn() {
     let system = System::new("policies");
-    let harness = Harness::new();
-    let spawn = system.spawn("actor", harness.factory());
+    let harness = Harness::default();
+    let spawn = system.spawn("actor", harness.recorder());
     let refused = spawn.mailbox(|_| panic!("injected config panic")).await;
     assert!(matches!(refused, Err(SpawnError::Failed(_))), "{refused:?}");
 
-    let spawned = system.spawn("actor", harness.factory()).await;
+    let spawned = system.spawn("actor", harness.recorder()).await;
     assert!(spawned.is_ok(), "the name should have been released");
 }

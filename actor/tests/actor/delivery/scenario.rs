@@ -9,7 +9,7 @@ use greenroom::{DeadLetter, DeadLetterReason};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::delivery::recorder::{HandlerAction, Harness, Msg, settle};
+use crate::support::{Command, HandlerAction, Harness, settle};
 
 /// The numbers of the tells and asks queued behind the current message, which is number 0.
 pub(crate) const TELLS: [u32; 2] = [1, 3];
@@ -69,7 +69,7 @@ impl Report {
             .iter()
             .filter(|dead_letter| matches!(dead_letter.reason, DeadLetterReason::Stopped));
         stopped
-            .filter_map(|dead_letter| dead_letter.take_message::<Msg>())
+            .filter_map(|dead_letter| dead_letter.take_message::<Command>())
             .map(|message| message.number())
             .collect()
     }
@@ -93,8 +93,8 @@ impl Report {
 pub(crate) type AskHandle = JoinHandle<(Result<u32, AskError>, Instant)>;
 
 pub(crate) fn spawn_ask(
-    actor: &ActorRef<Msg>,
-    make_message: impl FnOnce(Reply<u32>) -> Msg + Send + 'static,
+    actor: &ActorRef<Command>,
+    make_message: impl FnOnce(Reply<u32>) -> Command + Send + 'static,
 ) -> AskHandle {
     let actor = actor.clone();
     tokio::spawn(async move { (actor.ask(make_message).await, Instant::now()) })
@@ -115,21 +115,21 @@ pub(crate) async fn run_scenario(scenario: Scenario) -> Report {
         .stop_grace(STOP_GRACE)
         .build();
     let mut dead_letters = system.dead_letters(100);
-    let harness = Harness::new();
-    let actor = system.spawn("actor", harness.factory()).await.unwrap();
-    let sibling = system.spawn("sibling", harness.factory()).await.unwrap();
+    let harness = Harness::default();
+    let actor = system.spawn("actor", harness.recorder()).await.unwrap();
+    let sibling = system.spawn("sibling", harness.recorder()).await.unwrap();
     let action = match scenario {
         Scenario::HandlerEnds(action, _) | Scenario::Stop(Some(action)) => action,
         _ => HandlerAction::Reply,
     };
 
-    let current = spawn_ask(&actor, move |reply| Msg::Block(0, action, reply));
+    let current = spawn_ask(&actor, move |reply| Command::Block(0, action, reply));
     settle().await;
 
     let mut queued_asks = Vec::new();
     for (tell, number) in TELLS.into_iter().zip(ASKS) {
-        actor.try_tell(Msg::Record(tell)).unwrap();
-        queued_asks.push(spawn_ask(&actor, move |reply| Msg::Get(number, reply)));
+        actor.try_tell(Command::Record(tell)).unwrap();
+        queued_asks.push(spawn_ask(&actor, move |reply| Command::Get(number, reply)));
         settle().await;
     }
 
@@ -138,9 +138,9 @@ pub(crate) async fn run_scenario(scenario: Scenario) -> Report {
     settle().await;
 
     let late_tell = actor
-        .try_tell(Msg::Record(LATE_TELL))
+        .try_tell(Command::Record(LATE_TELL))
         .map_err(|error| match error {
-            TrySendError::Stopped(Msg::Record(LATE_TELL)) => "stopped, message returned",
+            TrySendError::Stopped(Command::Record(LATE_TELL)) => "stopped, message returned",
             _ => "unexpected error",
         });
 
@@ -169,15 +169,15 @@ pub(crate) async fn run_scenario(scenario: Scenario) -> Report {
 async fn trigger(
     scenario: Scenario,
     harness: &Harness,
-    actor: &ActorRef<Msg>,
-    sibling: &ActorRef<Msg>,
+    actor: &ActorRef<Command>,
+    sibling: &ActorRef<Command>,
 ) {
     let within_grace = match scenario {
         Scenario::HandlerEnds(..) => true,
         Scenario::SiblingFails {
             within_grace: in_time,
         } => {
-            sibling.try_tell(Msg::Fail).unwrap();
+            sibling.try_tell(Command::Fail).unwrap();
             in_time
         }
         Scenario::Stop(action) => {

@@ -9,8 +9,8 @@ use greenroom::{DeadLetterReason, Outcome};
 use tokio::time::Instant;
 
 use crate::delivery::failure::{assert_asks_answered, assert_mailbox_dropped};
-use crate::delivery::recorder::{HandlerAction, Harness, Msg, settle};
 use crate::delivery::scenario::{STOP_GRACE, Scenario, TELLS, run_scenario, spawn_ask};
+use crate::support::{Command, HandlerAction, Harness, settle, spec};
 
 #[tokio::test(start_paused = true)]
 async fn stop_handles_queued_messages_and_refuses_later_ones() {
@@ -55,58 +55,11 @@ async fn kill_loses_all_messages() {
     assert_mailbox_dropped(&report);
 }
 
-/// Has a child that is slow to stop. Blocks on `Msg::Block` and fails on `Msg::Fail`.
-struct Parent {
-    harness: Harness,
-    child_stop_delay: Duration,
-}
-
-/// Sleeps for the given duration in `stopped`.
-struct SlowStopper(Duration);
-
-impl Actor for SlowStopper {
-    type Msg = ();
-
-    async fn handle(&mut self, (): (), _ctx: &mut Context<Self>) -> ActorResult {
-        Ok(())
-    }
-
-    async fn stopped(&mut self, _reason: StopReason, _ctx: &mut Context<Self>) -> ActorResult {
-        tokio::time::sleep(self.0).await;
-        Ok(())
-    }
-}
-
-impl Actor for Parent {
-    type Msg = Msg;
-
-    async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        let child_stop_delay = self.child_stop_delay;
-        let slow = ctx.spawn("slow", move || SlowStopper(child_stop_delay));
-        slow.stop_grace(child_stop_delay * 2).await?;
-        Ok(())
-    }
-
-    async fn handle(&mut self, msg: Msg, _ctx: &mut Context<Self>) -> ActorResult {
-        match msg {
-            Msg::Block(_, _, reply) => {
-                self.harness.wait_for_release().await;
-                reply.send(0);
-                Ok(())
-            }
-            Msg::Fail => Err(Failure::message("failed")),
-            _ => Ok(()),
-        }
-    }
-}
-
-async fn spawn_parent(system: &System, child_stop_delay: Duration) -> ActorRef<Msg> {
-    let harness = Harness::new();
-    let factory = move || Parent {
-        harness: harness.clone(),
-        child_stop_delay,
-    };
-    system.spawn("parent", factory).await.unwrap()
+/// Spawns an actor with a child that is slow to stop.
+async fn spawn_parent(system: &System, child_stop_delay: Duration) -> ActorRef<Command> {
+    let slow = spec("slow").stop_delay(child_stop_delay);
+    let parent = spec("parent").child(slow.stop_grace(child_stop_delay * 2));
+    Harness::default().spawn(system, &parent).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -114,11 +67,11 @@ async fn killed_parent_fails_queued_asks_before_children_terminate() {
     let system = System::new("kill");
     let parent = spawn_parent(&system, Duration::from_secs(3)).await;
     drop(spawn_ask(&parent, |reply| {
-        Msg::Block(0, HandlerAction::Reply, reply)
+        Command::Block(0, HandlerAction::Reply, reply)
     }));
     settle().await;
 
-    let queued = spawn_ask(&parent, |reply| Msg::Get(1, reply));
+    let queued = spawn_ask(&parent, |reply| Command::Get(1, reply));
     settle().await;
     let start = Instant::now();
     parent.kill();
@@ -138,10 +91,10 @@ async fn failed_parent_fails_queued_asks_before_children_terminate() {
     let strategy = Strategy::one_for_one().on_failure(|_| OnFailure::Stop);
     let system = System::builder("fail").supervision(strategy).build();
     let parent = spawn_parent(&system, Duration::from_secs(3)).await;
-    parent.try_tell(Msg::Fail).unwrap();
+    parent.try_tell(Command::Fail).unwrap();
 
     let start = Instant::now();
-    let result = parent.ask(|reply| Msg::Get(1, reply)).await;
+    let result = parent.ask(|reply| Command::Get(1, reply)).await;
     assert!(matches!(result, Err(AskError::Stopped)), "{result:?}");
     assert!(start.elapsed() < Duration::from_millis(5));
 }
@@ -168,13 +121,13 @@ async fn parent_killed_while_children_stop_is_not_abandoned() {
 #[tokio::test(start_paused = true)]
 async fn stopping_a_terminated_actor_does_not_abandon_it() {
     let system = System::new("late");
-    let harness = Harness::new();
-    let actor = system.spawn("actor", harness.factory()).await.unwrap();
+    let harness = Harness::default();
+    let actor = system.spawn("actor", harness.recorder()).await.unwrap();
     actor.kill();
     actor.terminated().await;
 
-    let finished = system.spawn("finished", || SelfStopper).await.unwrap();
-    finished.try_tell(()).unwrap();
+    let finished = system.spawn("finished", harness.recorder()).await.unwrap();
+    finished.try_tell(Command::Finish).unwrap();
     finished.terminated().await;
 
     for _ in 0..2 {
@@ -185,18 +138,6 @@ async fn stopping_a_terminated_actor_does_not_abandon_it() {
     }
 
     system.shutdown().await.unwrap();
-}
-
-/// Stops itself on its first message.
-struct SelfStopper;
-
-impl Actor for SelfStopper {
-    type Msg = ();
-
-    async fn handle(&mut self, (): (), ctx: &mut Context<Self>) -> ActorResult {
-        ctx.stop();
-        Ok(())
-    }
 }
 
 #[tokio::test(start_paused = true)]

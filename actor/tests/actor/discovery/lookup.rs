@@ -3,17 +3,18 @@
 use greenroom::LookupError;
 use greenroom::prelude::*;
 
-use super::{RecorderMsg, spawn_recorder};
+use super::spawn_recorder;
+use crate::support::{Command, Harness};
 
 #[tokio::test(start_paused = true)]
 async fn lookup_accepts_absolute_and_relative_paths() {
     let system = System::new("lookup");
     let recorder = spawn_recorder(&system, "known").await;
     assert_eq!(
-        system.lookup::<RecorderMsg>("/user/known"),
+        system.lookup::<Command>("/user/known"),
         Ok(recorder.clone())
     );
-    assert_eq!(system.lookup::<RecorderMsg>("known"), Ok(recorder));
+    assert_eq!(system.lookup::<Command>("known"), Ok(recorder));
 }
 
 #[tokio::test(start_paused = true)]
@@ -21,7 +22,7 @@ async fn lookup_distinguishes_not_found_from_type_mismatch() {
     let system = System::new("lookup");
     let recorder = spawn_recorder(&system, "known").await;
     assert!(matches!(
-        system.lookup::<RecorderMsg>("known/below"),
+        system.lookup::<Command>("known/below"),
         Err(LookupError::NotFound(path)) if path == "known/below"
     ));
     assert!(matches!(
@@ -35,20 +36,19 @@ async fn lookup_distinguishes_not_found_from_type_mismatch() {
     recorder.stop();
     recorder.terminated().await;
     assert!(matches!(
-        system.lookup::<RecorderMsg>("known"),
+        system.lookup::<Command>("known"),
         Err(LookupError::NotFound(_))
     ));
 }
 
-/// Spawns a `Recorder` as its child.
+/// Spawns a `TestActor` as its child.
 struct Parent;
 
 impl Actor for Parent {
-    type Msg = Reply<ActorRef<RecorderMsg>>;
+    type Msg = Reply<ActorRef<Command>>;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        ctx.spawn("recorder", || super::Recorder(Vec::new()))
-            .await?;
+        ctx.spawn("recorder", Harness::default().recorder()).await?;
         Ok(())
     }
 
@@ -66,11 +66,11 @@ async fn lookup_finds_nested_actor_across_restart() {
         .await
         .expect("name is unused");
     let found = system
-        .lookup::<RecorderMsg>("/user/parent/recorder")
+        .lookup::<Command>("/user/parent/recorder")
         .expect("actor is found");
     assert_eq!(parent.ask(|reply| reply).await.ok(), Some(found.clone()));
 
-    found.tell(RecorderMsg::Fail).await.expect("tell succeeds");
+    found.tell(Command::Fail).await.expect("tell succeeds");
     assert_eq!(
         system.lookup("parent/recorder"),
         Ok(found.clone()),
@@ -78,7 +78,7 @@ async fn lookup_finds_nested_actor_across_restart() {
     );
     assert_eq!(
         found
-            .ask(RecorderMsg::GetAll)
+            .ask(Command::GetRecorded)
             .await
             .expect("actor restarts"),
         [0u32; 0]
@@ -101,10 +101,10 @@ async fn invalid_paths_are_not_found() {
         "/other/known",
         "know",
     ] {
-        let found = system.lookup::<RecorderMsg>(path);
+        let found = system.lookup::<Command>(path);
         assert_eq!(found, Err(LookupError::NotFound(path.to_owned())), "{path}");
     }
 
     system.shutdown().await.expect("no actor is abandoned");
-    assert!(system.lookup::<RecorderMsg>("known").is_err());
+    assert!(system.lookup::<Command>("known").is_err());
 }

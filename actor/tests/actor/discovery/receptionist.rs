@@ -7,21 +7,18 @@ use greenroom::prelude::*;
 use greenroom::{Listing, ServiceKey};
 use tokio::sync::{Notify, mpsc};
 
-use super::{RecorderMsg, spawn_recorder};
+use super::spawn_recorder;
+use crate::support::Command;
 
-static RECORDERS: ServiceKey<RecorderMsg> = ServiceKey::new("recorders");
+static RECORDERS: ServiceKey<Command> = ServiceKey::new("recorders");
 
 /// Forwards the size of each listing to a channel.
 struct Subscriber(mpsc::Sender<usize>);
 
 impl Actor for Subscriber {
-    type Msg = Listing<RecorderMsg>;
+    type Msg = Listing<Command>;
 
-    async fn handle(
-        &mut self,
-        listing: Listing<RecorderMsg>,
-        _ctx: &mut Context<Self>,
-    ) -> ActorResult {
+    async fn handle(&mut self, listing: Listing<Command>, _ctx: &mut Context<Self>) -> ActorResult {
         self.0.try_send(listing.actors.len())?;
         Ok(())
     }
@@ -31,9 +28,9 @@ impl Actor for Subscriber {
 struct PanickingAdapter;
 
 enum AdapterRequest {
-    Adapt(Reply<ActorRef<Listing<RecorderMsg>>>),
+    Adapt(Reply<ActorRef<Listing<Command>>>),
     /// Requests an adapter whose closure owns the given `Arc`.
-    AdaptHolding(Arc<()>, Reply<ActorRef<RecorderMsg>>),
+    AdaptHolding(Arc<()>, Reply<ActorRef<Command>>),
 }
 
 impl Actor for PanickingAdapter {
@@ -42,10 +39,10 @@ impl Actor for PanickingAdapter {
     async fn handle(&mut self, message: AdapterRequest, ctx: &mut Context<Self>) -> ActorResult {
         match message {
             AdapterRequest::Adapt(reply) => {
-                reply.send(ctx.adapt(|_: Listing<RecorderMsg>| panic!("adapter panic"))?);
+                reply.send(ctx.adapt(|_: Listing<Command>| panic!("adapter panic"))?);
             }
             AdapterRequest::AdaptHolding(held, reply) => {
-                reply.send(ctx.adapt(move |_: RecorderMsg| {
+                reply.send(ctx.adapt(move |_: Command| {
                     let _ = &held;
                     panic!("adapter panic")
                 })?)
@@ -60,22 +57,16 @@ impl Actor for PanickingAdapter {
 struct GatedSubscriber(mpsc::Sender<usize>, Arc<Notify>);
 
 impl Actor for GatedSubscriber {
-    type Msg = Listing<RecorderMsg>;
+    type Msg = Listing<Command>;
 
-    async fn handle(
-        &mut self,
-        listing: Listing<RecorderMsg>,
-        _ctx: &mut Context<Self>,
-    ) -> ActorResult {
+    async fn handle(&mut self, listing: Listing<Command>, _ctx: &mut Context<Self>) -> ActorResult {
         self.0.try_send(listing.actors.len())?;
         self.1.notified().await;
         Ok(())
     }
 }
 
-async fn spawn_subscriber(
-    system: &System,
-) -> (ActorRef<Listing<RecorderMsg>>, mpsc::Receiver<usize>) {
+async fn spawn_subscriber(system: &System) -> (ActorRef<Listing<Command>>, mpsc::Receiver<usize>) {
     let (sender, counts) = mpsc::channel(64);
     let subscriber = system.spawn("subscriber", move || Subscriber(sender.clone()));
     (subscriber.await.expect("name is unused"), counts)
@@ -95,10 +86,10 @@ async fn registration_survives_restart_and_ends_on_termination() {
     );
     assert_eq!(receptionist.find(&RECORDERS), [a.clone(), b.clone()]);
 
-    a.tell(RecorderMsg::Number(1)).await.expect("tell succeeds");
-    a.tell(RecorderMsg::Fail).await.expect("tell succeeds");
+    a.tell(Command::Record(1)).await.expect("tell succeeds");
+    a.tell(Command::Fail).await.expect("tell succeeds");
     assert_eq!(
-        a.ask(RecorderMsg::GetAll).await.expect("actor restarts"),
+        a.ask(Command::GetRecorded).await.expect("actor restarts"),
         [0u32; 0]
     );
     assert_eq!(receptionist.find(&RECORDERS), [a.clone(), b.clone()]);
@@ -172,13 +163,9 @@ async fn terminated_actor_is_not_registered() {
 struct FailingSubscriber(mpsc::Sender<usize>);
 
 impl Actor for FailingSubscriber {
-    type Msg = Listing<RecorderMsg>;
+    type Msg = Listing<Command>;
 
-    async fn handle(
-        &mut self,
-        listing: Listing<RecorderMsg>,
-        _ctx: &mut Context<Self>,
-    ) -> ActorResult {
+    async fn handle(&mut self, listing: Listing<Command>, _ctx: &mut Context<Self>) -> ActorResult {
         self.0.try_send(listing.actors.len())?;
         if listing.actors.len() == 2 {
             return Err(Failure::message("injected failure"));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use greenroom::prelude::*;
 use greenroom::{AdapterError, DeadLetterReason};
 
-use crate::tell_ask::worker::settle;
+use crate::support::settle;
 
 /// Creates adapters to itself and records texts.
 #[derive(Default)]

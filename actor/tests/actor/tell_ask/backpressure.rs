@@ -11,7 +11,8 @@ use futures::future::join_all;
 use greenroom::prelude::*;
 use tokio::time::Instant;
 
-use crate::tell_ask::worker::{Harness, Msg, settle, spawn, spawn_full};
+use crate::support::{Command, Harness, settle};
+use crate::tell_ask::worker::{spawn, spawn_full};
 
 fn poll_once<F: Future + Unpin>(future: &mut F) -> Poll<F::Output> {
     std::pin::Pin::new(future).poll(&mut Context::from_waker(Waker::noop()))
@@ -105,7 +106,7 @@ async fn waiting_tells_are_admitted_in_order() {
     let system = System::new("order");
     let harness = Harness::default();
     let actor = spawn_full(&system, &harness, 1).await;
-    let tells = (2..6).map(|number| actor.tell(Msg::Record(number)));
+    let tells = (2..6).map(|number| actor.tell(Command::Record(number)));
     let joined = join_all(tells);
     let release = async {
         settle().await;
@@ -116,7 +117,7 @@ async fn waiting_tells_are_admitted_in_order() {
     assert!(sent.iter().all(Result::is_ok));
 
     settle().await;
-    assert_eq!(harness.log(), ["1", "2", "3", "4", "5"]);
+    assert_eq!(harness.handled(), [1, 2, 3, 4, 5]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -124,15 +125,15 @@ async fn cancelled_tell_leaves_nothing_behind() {
     let system = System::new("cancel");
     let harness = Harness::default();
     let actor = spawn_full(&system, &harness, 1).await;
-    let mut tell = actor.tell(Msg::Record(2));
+    let mut tell = actor.tell(Command::Record(2));
     assert!(poll_once(&mut tell).is_pending());
 
     drop(tell);
     harness.release();
     settle().await;
-    assert_eq!(harness.log(), ["1"]);
+    assert_eq!(harness.handled(), [1]);
 
-    actor.try_tell(Msg::Record(3)).unwrap();
+    actor.try_tell(Command::Record(3)).unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -140,22 +141,22 @@ async fn cancelled_tell_passes_its_permit_to_the_next_waiter() {
     let system = System::new("cancel");
     let harness = Harness::default();
     let actor = spawn_full(&system, &harness, 1).await;
-    let mut first = actor.tell(Msg::Record(2));
+    let mut first = actor.tell(Command::Record(2));
     assert!(poll_once(&mut first).is_pending());
 
-    let mut second = actor.ask(|reply| Msg::Get(3, reply));
+    let mut second = actor.ask(|reply| Command::Get(3, reply));
     assert!(poll_once(&mut second).is_pending());
 
     harness.release();
     settle().await;
     assert!(
-        actor.try_tell(Msg::Record(9)).is_err(),
+        actor.try_tell(Command::Record(9)).is_err(),
         "the free slot should be reserved for the first waiter"
     );
 
     drop(first);
     assert!(matches!(second.await, Ok(3)));
-    assert_eq!(harness.log(), ["1", "3"]);
+    assert_eq!(harness.handled(), [1, 3]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -163,15 +164,15 @@ async fn cancelled_ask_leaves_nothing_behind() {
     let system = System::new("cancel");
     let harness = Harness::default();
     let actor = spawn_full(&system, &harness, 1).await;
-    let mut ask = actor.ask(|reply| Msg::Get(2, reply));
+    let mut ask = actor.ask(|reply| Command::Get(2, reply));
     assert!(poll_once(&mut ask).is_pending());
 
     drop(ask);
     harness.release();
     settle().await;
-    assert_eq!(harness.log(), ["1"]);
+    assert_eq!(harness.handled(), [1]);
 
-    actor.try_tell(Msg::Record(3)).unwrap();
+    actor.try_tell(Command::Record(3)).unwrap();
     assert_eq!(system.dead_letter_counts().total(), 0);
 }
 
@@ -181,17 +182,17 @@ async fn timed_out_tell_and_ask_hold_no_permit_before_drop() {
     let harness = Harness::default();
     let actor = spawn_full(&system, &harness, 1).await;
     let timeout = Duration::from_millis(10);
-    let mut tell = pin!(actor.tell(Msg::Record(2)).timeout(timeout));
-    let mut ask = pin!(actor.ask(|reply| Msg::Get(3, reply)).timeout(timeout));
+    let mut tell = pin!(actor.tell(Command::Record(2)).timeout(timeout));
+    let mut ask = pin!(actor.ask(|reply| Command::Get(3, reply)).timeout(timeout));
     assert!(matches!(tell.as_mut().await, Err(SendError::Timeout(_))));
     assert!(matches!(ask.as_mut().await, Err(AskError::Full)));
 
     harness.release();
     settle().await;
-    assert!(actor.try_tell(Msg::Record(4)).is_ok());
+    assert!(actor.try_tell(Command::Record(4)).is_ok());
 
     settle().await;
-    assert_eq!(harness.log(), ["1", "4"]);
+    assert_eq!(harness.handled(), [1, 4]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -199,8 +200,8 @@ async fn waiting_senders_fail_when_the_actor_is_killed() {
     let system = System::new("stops");
     let harness = Harness::default();
     let actor = spawn_full(&system, &harness, 1).await;
-    let mut tell = actor.tell(Msg::Record(2));
-    let mut ask = actor.ask(|reply| Msg::Get(3, reply));
+    let mut tell = actor.tell(Command::Record(2));
+    let mut ask = actor.ask(|reply| Command::Get(3, reply));
     assert!(poll_once(&mut tell).is_pending());
     assert!(poll_once(&mut ask).is_pending());
 
@@ -208,7 +209,7 @@ async fn waiting_senders_fail_when_the_actor_is_killed() {
     actor.kill();
     assert!(matches!(
         tell.await,
-        Err(SendError::Stopped(Msg::Record(2)))
+        Err(SendError::Stopped(Command::Record(2)))
     ));
     assert!(matches!(ask.await, Err(AskError::Stopped)));
     assert!(start.elapsed().is_zero());
@@ -219,15 +220,18 @@ async fn zero_timeouts_are_errors_that_send_nothing() {
     let system = System::new("zero");
     let harness = Harness::default();
     let actor = spawn(&system, "actor", &harness, 1).await;
-    let sent = actor.tell(Msg::Record(1)).timeout(Duration::ZERO).await;
-    assert!(matches!(sent, Err(SendError::ZeroTimeout(Msg::Record(1)))));
+    let sent = actor.tell(Command::Record(1)).timeout(Duration::ZERO).await;
+    assert!(matches!(
+        sent,
+        Err(SendError::ZeroTimeout(Command::Record(1)))
+    ));
 
-    let response = actor.ask(|reply| Msg::Get(2, reply));
+    let response = actor.ask(|reply| Command::Get(2, reply));
     let response = response.timeout(Duration::ZERO).await;
     assert!(matches!(response, Err(AskError::ZeroTimeout)));
 
     settle().await;
-    assert!(harness.log().is_empty());
+    assert!(harness.handled().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -235,8 +239,10 @@ async fn maximum_timeout_does_not_overflow() {
     let system = System::new("long");
     let harness = Harness::default();
     let actor = spawn_full(&system, &harness, 1).await;
-    let tell = actor.tell(Msg::Record(2)).timeout(Duration::MAX);
-    let ask = actor.ask(|reply| Msg::Get(3, reply)).timeout(Duration::MAX);
+    let tell = actor.tell(Command::Record(2)).timeout(Duration::MAX);
+    let ask = actor
+        .ask(|reply| Command::Get(3, reply))
+        .timeout(Duration::MAX);
     let release = async {
         settle().await;
         harness.release();
@@ -256,21 +262,21 @@ async fn sink_waits_for_capacity_and_releases_its_permit_on_drop() {
         settle().await;
         harness.release();
     };
-    let (result, ()) = tokio::join!(sink.send(Msg::Record(2)), release);
+    let (result, ()) = tokio::join!(sink.send(Command::Record(2)), release);
     assert!(result.is_ok());
 
     settle().await;
     poll_fn(|cx| sink.poll_ready_unpin(cx)).await.unwrap();
     assert!(
-        actor.try_tell(Msg::Record(3)).is_err(),
+        actor.try_tell(Command::Record(3)).is_err(),
         "the sink should hold the only slot"
     );
 
     drop(sink);
-    assert!(actor.try_tell(Msg::Record(3)).is_ok());
+    assert!(actor.try_tell(Command::Record(3)).is_ok());
 
     settle().await;
-    assert_eq!(harness.log(), ["1", "2", "3"]);
+    assert_eq!(harness.handled(), [1, 2, 3]);
 }
 
 struct Looper;
@@ -303,25 +309,25 @@ async fn sink_displaces_a_message_only_when_it_sends_one() {
     let system = System::new("sink");
     let harness = Harness::default();
     let actor = system
-        .spawn("actor", harness.factory())
+        .spawn("actor", harness.recorder())
         .mailbox(|m| m.capacity(1).overflow(Overflow::DropOldest))
         .await
         .unwrap();
-    actor.tell(Msg::Block).await.unwrap();
+    actor.tell(Command::Wait).await.unwrap();
     settle().await;
 
     let mut sink = actor.sink();
     poll_fn(|cx| sink.poll_ready_unpin(cx)).await.unwrap();
-    actor.tell(Msg::Record(1)).await.unwrap();
+    actor.tell(Command::Record(1)).await.unwrap();
     poll_fn(|cx| sink.poll_ready_unpin(cx)).await.unwrap();
     assert_eq!(system.dead_letter_counts().total(), 0);
 
-    sink.start_send_unpin(Msg::Record(2)).unwrap();
+    sink.start_send_unpin(Command::Record(2)).unwrap();
     assert_eq!(system.dead_letter_counts().displaced, 1);
 
     harness.release();
     settle().await;
-    assert_eq!(harness.log(), ["2"]);
+    assert_eq!(harness.handled(), [2]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -334,6 +340,6 @@ async fn sink_to_stopped_actor_returns_the_item() {
         settle().await;
         actor.kill();
     };
-    let (sent, ()) = tokio::join!(sink.send(Msg::Record(2)), kill);
-    assert!(matches!(sent, Err(SendError::Stopped(Msg::Record(2)))));
+    let (sent, ()) = tokio::join!(sink.send(Command::Record(2)), kill);
+    assert!(matches!(sent, Err(SendError::Stopped(Command::Record(2)))));
 }

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use greenroom::prelude::*;
 
-use crate::tell_ask::worker::{Harness, Msg, spawn};
+use crate::support::{Command, Harness};
+use crate::tell_ask::worker::spawn;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blocking_tell_and_ask_work_from_a_thread() {
@@ -15,8 +16,11 @@ async fn blocking_tell_and_ask_work_from_a_thread() {
     let actor = spawn(&system, "actor", &harness, 1).await;
     let sender = actor.clone();
     let thread = thread::spawn(move || {
-        let sent = (0..100).all(|number| sender.tell(Msg::Record(number)).blocking().is_ok());
-        (sent, sender.ask(|reply| Msg::Get(100, reply)).blocking())
+        let sent = (0..100).all(|number| sender.tell(Command::Record(number)).blocking().is_ok());
+        (
+            sent,
+            sender.ask(|reply| Command::Get(100, reply)).blocking(),
+        )
     });
     let (sent, response) = tokio::task::spawn_blocking(|| thread.join().unwrap())
         .await
@@ -24,7 +28,7 @@ async fn blocking_tell_and_ask_work_from_a_thread() {
     assert!(sent);
     assert!(matches!(response, Ok(100)));
 
-    let numbers: Vec<u32> = harness.log().iter().map(|n| n.parse().unwrap()).collect();
+    let numbers = harness.handled();
     assert!(numbers.into_iter().eq(0..=100u32));
 }
 
@@ -37,11 +41,11 @@ async fn blocking_tell_and_ask_report_stopped_actor() {
     actor.terminated().await;
 
     let results = tokio::task::spawn_blocking(move || {
-        let sent = actor.tell(Msg::Record(1)).blocking();
-        (sent, actor.ask(|reply| Msg::Get(2, reply)).blocking())
+        let sent = actor.tell(Command::Record(1)).blocking();
+        (sent, actor.ask(|reply| Command::Get(2, reply)).blocking())
     });
     let (sent, response) = results.await.unwrap();
-    assert!(matches!(sent, Err(SendError::Stopped(Msg::Record(1)))));
+    assert!(matches!(sent, Err(SendError::Stopped(Command::Record(1)))));
     assert!(matches!(response, Err(AskError::Stopped)));
 }
 
@@ -57,7 +61,7 @@ fn blocking_ask_times_out_when_runtime_is_not_driven() {
     let actor = runtime.block_on(spawn(&system, "actor", &harness, 1));
     let (result_tx, result_rx) = mpsc::channel();
     thread::spawn(move || {
-        let ask = actor.ask(|reply| Msg::Get(1, reply));
+        let ask = actor.ask(|reply| Command::Get(1, reply));
         let response = ask.timeout(Duration::from_millis(20)).blocking();
         result_tx.send(response).unwrap();
     });
@@ -69,5 +73,5 @@ fn blocking_ask_times_out_when_runtime_is_not_driven() {
     );
 
     runtime.block_on(tokio::task::yield_now());
-    assert_eq!(harness.log(), [""; 0]);
+    assert_eq!(harness.handled(), [0; 0]);
 }

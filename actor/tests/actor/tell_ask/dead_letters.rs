@@ -4,15 +4,16 @@ use futures::StreamExt;
 use greenroom::prelude::*;
 use greenroom::{DeadLetterCounts, DeadLetterReason};
 
-use crate::tell_ask::worker::{Harness, Msg, settle, spawn, spawn_full};
+use crate::support::{Command, Harness, settle};
+use crate::tell_ask::worker::{spawn, spawn_full};
 
 /// Kills a blocked actor that has `count` messages queued.
 async fn kill_with_queued(system: &System, name: &str, count: u32) {
     let harness = Harness::default();
     let actor = spawn(system, name, &harness, 100).await;
-    actor.try_tell(Msg::Block).unwrap();
+    actor.try_tell(Command::Wait).unwrap();
     settle().await;
-    (0..count).for_each(|number| actor.try_tell(Msg::Record(number)).unwrap());
+    (0..count).for_each(|number| actor.try_tell(Command::Record(number)).unwrap());
     actor.kill();
     actor.terminated().await;
 }
@@ -38,19 +39,22 @@ async fn all_subscribers_see_a_dead_letter_but_one_takes_its_message() {
     let killed = one.next().await.unwrap();
     assert!(matches!(killed.reason, DeadLetterReason::Killed));
     assert!(
-        killed.take_message::<Msg>().is_none(),
+        killed.take_message::<Command>().is_none(),
         "the message should be dropped with its handler"
     );
 
     let dead_letter = one.recv().await.unwrap();
     assert_eq!(dead_letter.target.as_str(), "/user/actor");
-    assert!(dead_letter.message_type.ends_with("worker::Msg"));
+    assert!(dead_letter.message_type.ends_with("support::Command"));
     assert!(dead_letter.take_message::<u8>().is_none(), "wrong type");
-    assert!(matches!(dead_letter.take_message(), Some(Msg::Record(0))));
+    assert!(matches!(
+        dead_letter.take_message(),
+        Some(Command::Record(0))
+    ));
 
     drop(two.recv().await.unwrap());
     let same = two.recv().await.unwrap();
-    assert!(same.take_message::<Msg>().is_none(), "already taken");
+    assert!(same.take_message::<Command>().is_none(), "already taken");
     assert!(two.try_recv().is_none());
 }
 
@@ -97,7 +101,7 @@ async fn message_returned_to_sender_is_not_a_dead_letter() {
     let harness = Harness::default();
     let actor = spawn_full(&system, &harness, 1).await;
     assert!(matches!(
-        actor.try_tell(Msg::Record(1)),
+        actor.try_tell(Command::Record(1)),
         Err(TrySendError::Full(_))
     ));
     assert_eq!(system.dead_letter_counts().total(), 0);

@@ -5,7 +5,8 @@ use std::time::Duration;
 use greenroom::prelude::*;
 use tokio::task::JoinHandle;
 
-use crate::tell_ask::worker::{Harness, Msg, settle, spawn, spawn_full};
+use crate::support::{Command, Harness, exec, settle};
+use crate::tell_ask::worker::{spawn, spawn_full};
 
 #[tokio::test(start_paused = true)]
 async fn send_to_same_id_in_another_system_waits_for_capacity() {
@@ -18,16 +19,28 @@ async fn send_to_same_id_in_another_system_waits_for_capacity() {
     assert_eq!(sender.id(), target.id(), "the test requires equal ids");
     assert_ne!(sender, target);
 
-    sender.try_tell(Msg::TellTo(target, 2)).unwrap();
+    let results = Harness::default();
+    let handler_results = results.clone();
+    let tell_target = exec(move |_| {
+        Box::pin(async move {
+            let sent = target.tell(Command::Record(2)).await;
+            let sent = sent.map_err(|error| error.without_message());
+            handler_results.log(format!("sender: {sent:?}"));
+            Ok(())
+        })
+    });
+
+    sender.try_tell(tell_target).unwrap();
     settle().await;
     theirs.release();
     settle().await;
-    assert_eq!(ours.log(), ["sender: Ok(())"]);
-    assert_eq!(theirs.log(), ["1", "2"]);
+    assert_eq!(results.take_log(), ["sender: Ok(())"]);
+    assert!(ours.handled().is_empty());
+    assert_eq!(theirs.handled(), [1, 2]);
 }
 
 /// Watches the target and logs the name of its own system on termination. Unwatches on any message.
-struct Watcher(ActorRef<Msg>, Harness);
+struct Watcher(ActorRef<Command>, Harness);
 
 impl Actor for Watcher {
     type Msg = ();
@@ -44,13 +57,17 @@ impl Actor for Watcher {
 
     async fn signal(&mut self, signal: Signal, ctx: &mut Context<Self>) -> ActorResult {
         if let Signal::Terminated(_) = signal {
-            self.1.record(ctx.system().name());
+            self.1.log(ctx.system().name());
         }
         Ok(())
     }
 }
 
-async fn spawn_watcher(system: &System, target: &ActorRef<Msg>, harness: &Harness) -> ActorRef<()> {
+async fn spawn_watcher(
+    system: &System,
+    target: &ActorRef<Command>,
+    harness: &Harness,
+) -> ActorRef<()> {
     let target = target.clone();
     let harness = harness.clone();
     let factory = move || Watcher(target.clone(), harness.clone());
@@ -63,7 +80,7 @@ async fn watchers_with_same_id_in_different_systems_are_distinct() {
     let two = System::new("two");
     let home = System::new("home");
     let harness = Harness::default();
-    let target = spawn(&home, "target", &harness, 4).await;
+    let target = spawn(&home, "target", &Harness::default(), 4).await;
     let first = spawn_watcher(&one, &target, &harness).await;
     let second = spawn_watcher(&two, &target, &harness).await;
     assert_eq!(first.id(), second.id(), "the test requires equal ids");
@@ -72,7 +89,7 @@ async fn watchers_with_same_id_in_different_systems_are_distinct() {
     target.terminated().await;
     settle().await;
 
-    let mut lines = harness.log();
+    let mut lines = harness.take_log();
     lines.sort();
     assert_eq!(lines, ["one", "two"]);
 }
@@ -83,7 +100,7 @@ async fn unwatch_in_one_system_does_not_affect_the_other() {
     let two = System::new("two");
     let home = System::new("home");
     let harness = Harness::default();
-    let target = spawn(&home, "target", &harness, 4).await;
+    let target = spawn(&home, "target", &Harness::default(), 4).await;
     let first = spawn_watcher(&one, &target, &harness).await;
     spawn_watcher(&two, &target, &harness).await;
     first.try_tell(()).unwrap();
@@ -92,7 +109,7 @@ async fn unwatch_in_one_system_does_not_affect_the_other() {
     target.kill();
     target.terminated().await;
     settle().await;
-    assert_eq!(harness.log(), ["two"]);
+    assert_eq!(harness.take_log(), ["two"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -107,7 +124,7 @@ async fn shutdown_of_one_system_does_not_affect_the_other() {
 
     let response: JoinHandle<_> = tokio::spawn(async move {
         let response = second
-            .ask(Msg::RetainReply)
+            .ask(Command::RetainReply)
             .timeout(Duration::from_millis(20));
         response.await
     });

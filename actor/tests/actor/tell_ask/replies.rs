@@ -6,17 +6,42 @@ use greenroom::prelude::*;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::tell_ask::worker::{Harness, Msg, settle, spawn};
+use crate::support::{Command, Harness, exec, exec_sync, settle};
+use crate::tell_ask::worker::spawn;
 
 fn spawn_ask(
-    actor: &ActorRef<Msg>,
-    make_message: impl FnOnce(Reply<u32>) -> Msg + Send + 'static,
+    actor: &ActorRef<Command>,
+    make_message: impl FnOnce(Reply<u32>) -> Command + Send + 'static,
 ) -> JoinHandle<Result<u32, AskError>> {
     let actor = actor.clone();
     tokio::spawn(async move { actor.ask(make_message).await })
 }
 
-async fn setup() -> (System, Harness, ActorRef<Msg>) {
+/// Returns a command whose handler passes `reply` to `peer`, which answers with 77.
+fn forward(peer: ActorRef<Command>, reply: Reply<u32>) -> Command {
+    exec(move |_| {
+        Box::pin(async move {
+            let sent = peer.tell(Command::Get(77, reply)).await;
+            Ok(sent.map_err(|error| error.without_message())?)
+        })
+    })
+}
+
+fn fail_with_reply(reply: Reply<u32>) -> Command {
+    exec_sync(move |_| {
+        let _held = reply;
+        Err(Failure::message("handler error"))
+    })
+}
+
+fn panic_with_reply(reply: Reply<u32>) -> Command {
+    exec_sync(move |_| {
+        let _held = reply;
+        panic!("handler panic")
+    })
+}
+
+async fn setup() -> (System, Harness, ActorRef<Command>) {
     let system = System::new("answers");
     let harness = Harness::default();
     let actor = spawn(&system, "actor", &harness, 8).await;
@@ -26,11 +51,11 @@ async fn setup() -> (System, Harness, ActorRef<Msg>) {
 #[tokio::test(start_paused = true)]
 async fn retained_reply_can_be_answered_later() {
     let (_system, _, actor) = setup().await;
-    let response = spawn_ask(&actor, Msg::RetainReply);
+    let response = spawn_ask(&actor, Command::RetainReply);
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert!(!response.is_finished());
 
-    actor.try_tell(Msg::SendRetained(5)).unwrap();
+    actor.try_tell(Command::SendRetained(5)).unwrap();
     assert!(matches!(response.await.unwrap(), Ok(5)));
 }
 
@@ -38,7 +63,7 @@ async fn retained_reply_can_be_answered_later() {
 async fn unanswered_retained_reply_times_out() {
     let (_system, _, actor) = setup().await;
     let start = Instant::now();
-    let response = spawn_ask(&actor, Msg::RetainReply).await.unwrap();
+    let response = spawn_ask(&actor, Command::RetainReply).await.unwrap();
     assert!(matches!(response, Err(AskError::Timeout)), "{response:?}");
     assert_eq!(start.elapsed(), Duration::from_secs(5));
 }
@@ -46,12 +71,12 @@ async fn unanswered_retained_reply_times_out() {
 #[tokio::test(start_paused = true)]
 async fn retained_reply_is_dropped_with_its_instance() {
     let (_system, _, actor) = setup().await;
-    let retained = spawn_ask(&actor, Msg::RetainReply);
+    let retained = spawn_ask(&actor, Command::RetainReply);
     settle().await;
 
     let start = Instant::now();
     assert!(matches!(
-        spawn_ask(&actor, Msg::Panic).await.unwrap(),
+        spawn_ask(&actor, panic_with_reply).await.unwrap(),
         Err(AskError::Failed(_))
     ));
     assert!(matches!(retained.await.unwrap(), Err(AskError::NoReply)));
@@ -62,7 +87,7 @@ async fn retained_reply_is_dropped_with_its_instance() {
 async fn forwarded_reply_is_answered_by_another_actor() {
     let (system, harness, actor) = setup().await;
     let other = spawn(&system, "other", &harness, 8).await;
-    let response = spawn_ask(&actor, move |reply| Msg::Forward(other, reply));
+    let response = spawn_ask(&actor, move |reply| forward(other, reply));
     assert!(matches!(response.await.unwrap(), Ok(77)));
 }
 
@@ -73,29 +98,42 @@ async fn forwarding_reply_to_stopped_actor_fails_the_ask() {
     other.kill();
     other.terminated().await;
 
-    let response = spawn_ask(&actor, move |reply| Msg::Forward(other, reply));
+    let response = spawn_ask(&actor, move |reply| forward(other, reply));
     assert!(matches!(response.await.unwrap(), Err(AskError::Failed(_))));
 }
 
 #[tokio::test(start_paused = true)]
 async fn dropped_reply_fails_ask_immediately_and_handler_continues() {
-    let (_system, harness, actor) = setup().await;
+    let (_system, _, actor) = setup().await;
+    let progress = Harness::default();
+    let handler_progress = progress.clone();
+    let drop_reply = move |reply: Reply<u32>| {
+        exec(move |_| {
+            Box::pin(async move {
+                drop(reply);
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                handler_progress.log("continued");
+                Ok(())
+            })
+        })
+    };
+
     let start = Instant::now();
-    let response = spawn_ask(&actor, Msg::DropReply).await.unwrap();
+    let response = spawn_ask(&actor, drop_reply).await.unwrap();
     assert!(matches!(response, Err(AskError::NoReply)), "{response:?}");
     assert!(start.elapsed().is_zero());
 
     tokio::time::sleep(Duration::from_secs(2)).await;
-    assert_eq!(harness.log(), ["continued"]);
+    assert_eq!(progress.take_log(), ["continued"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn reply_dropped_by_failing_handler_reports_the_failure() {
     let (_system, _, actor) = setup().await;
-    let response = spawn_ask(&actor, Msg::Fail).await.unwrap();
+    let response = spawn_ask(&actor, fail_with_reply).await.unwrap();
     assert!(matches!(&response, Err(AskError::Failed(f)) if f.to_string() == "handler error"));
 
-    let response = spawn_ask(&actor, Msg::Panic).await.unwrap();
+    let response = spawn_ask(&actor, panic_with_reply).await.unwrap();
     assert!(
         matches!(&response, Err(AskError::Failed(f)) if f.to_string().contains("handler panic"))
     );

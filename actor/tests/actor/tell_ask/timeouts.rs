@@ -9,8 +9,8 @@ use greenroom::prelude::*;
 use greenroom_resilience::Pipeline;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::support::{is_pending, ms, secs};
-use crate::tell_ask::worker::{Harness, Msg, spawn, spawn_full};
+use crate::support::{Command, Harness, is_pending, ms, secs};
+use crate::tell_ask::worker::{spawn, spawn_full};
 
 #[tokio::test(start_paused = true)]
 async fn default_timeout_applies_to_every_kind_of_call() {
@@ -18,12 +18,12 @@ async fn default_timeout_applies_to_every_kind_of_call() {
         let system = System::builder("timeouts").default_timeout(limit).build();
         let actor = spawn_full(&system, &Harness::default(), 1).await;
         let guarded = actor.guarded(&Pipeline::builder("full").build().unwrap());
-        let get = |reply| Msg::Get(1, reply);
+        let get = |reply| Command::Get(1, reply);
 
         let calls = [
-            actor.tell(Msg::Record(1)).map(drop).boxed(),
+            actor.tell(Command::Record(1)).map(drop).boxed(),
             actor.ask(get).map(drop).boxed(),
-            guarded.tell(Msg::Record(1)).map(drop).boxed(),
+            guarded.tell(Command::Record(1)).map(drop).boxed(),
             guarded.ask(get).map(drop).boxed(),
         ];
         for (index, call) in calls.into_iter().enumerate() {
@@ -81,8 +81,8 @@ async fn reply_that_came_in_time_wins_even_if_the_caller_looks_late() {
     let actor = spawn(&system, "actor", &Harness::default(), 8).await;
     let guarded = actor.guarded(&Pipeline::builder("actor").timeout(ms(10)).build().unwrap());
 
-    let mut plain_ask = actor.ask(|reply| Msg::Get(1, reply)).timeout(ms(10));
-    let mut guarded_ask = pin!(guarded.ask(|reply| Msg::Get(2, reply)));
+    let mut plain_ask = actor.ask(|reply| Command::Get(1, reply)).timeout(ms(10));
+    let mut guarded_ask = pin!(guarded.ask(|reply| Command::Get(2, reply)));
     assert!(is_pending(&mut plain_ask).await);
     assert!(is_pending(&mut guarded_ask).await);
 

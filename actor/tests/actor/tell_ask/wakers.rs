@@ -9,7 +9,8 @@ use std::time::Duration;
 use futures::SinkExt;
 use greenroom::prelude::*;
 
-use crate::tell_ask::worker::*;
+use crate::support::{Command, Harness, settle};
+use crate::tell_ask::worker::{spawn, spawn_full};
 
 /// A waker that panics when woken.
 struct PanickingWaker;
@@ -25,7 +26,11 @@ async fn waker_panic_on_timeout_does_not_break_other_timeouts() {
     let system = System::new("wakers");
     let harness = Harness::default();
     let actor = spawn(&system, "actor", &harness, 8).await;
-    let mut ask = pin!(actor.ask(Msg::RetainReply).timeout(Duration::from_secs(1)));
+    let mut ask = pin!(
+        actor
+            .ask(Command::RetainReply)
+            .timeout(Duration::from_secs(1))
+    );
     let panicking = Waker::from(Arc::new(PanickingWaker));
 
     // The ask sets its timer on the second poll, if there is still no reply.
@@ -37,7 +42,9 @@ async fn waker_panic_on_timeout_does_not_break_other_timeouts() {
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert!(matches!(ask.await, Err(AskError::Timeout)));
 
-    let next = actor.ask(Msg::RetainReply).timeout(Duration::from_secs(1));
+    let next = actor
+        .ask(Command::RetainReply)
+        .timeout(Duration::from_secs(1));
     let next = tokio::time::timeout(Duration::from_secs(60), next.into_future()).await;
     assert!(
         matches!(next, Ok(Err(AskError::NoReply | AskError::Timeout))),
