@@ -205,6 +205,7 @@ async fn briefly_paused_node_receives_every_message() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(not(unix), ignore = "needs SIGSTOP")]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn node_paused_until_marked_down_gets_no_duplicates_on_resume() {
     let ca = TestCa::new().expect("the CA is created");
     let process = NodeProcess::start(&ca, "there");
@@ -290,6 +291,7 @@ fn resident_memory_kb(pid: u32) -> u64 {
 /// Runs for at least `GREENROOM_SOAK_SECONDS` seconds. Default: 2.
 #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn memory_stays_bounded_with_a_slow_receiver() {
     // The mailbox (1,024), the actor's batch (256) and the flow-control window (about 100) are
     // first full together when the actor has taken its second batch.

@@ -42,7 +42,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     (
         "greenroom-protocols-core",
-        &["greenroom-machine", "greenroom-sim"],
+        &["greenroom-machine", "greenroom-sim", "greenroom-support"],
     ),
     (
         "greenroom-protocols",

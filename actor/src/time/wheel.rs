@@ -267,8 +267,10 @@ impl<T> Wheel<T> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use greenroom_support::effort;
     use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn fires_at_the_deadline_and_not_before() {
@@ -341,6 +343,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(effort::cases(256)))]
+
         #[test]
         fn wheel_matches_sorted_list_model(ops in proptest::collection::vec(op(), 1..200)) {
             let mut wheel = Wheel::new();

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use greenroom_machine::SeededRng;
 use greenroom_sim::{Coverage, for_seeds};
+use greenroom_support::effort;
 use smol_str::SmolStr;
 
 use super::*;
@@ -122,7 +123,7 @@ impl Callers {
 #[test]
 fn each_waiting_call_is_woken_and_nothing_is_left_of_it() {
     let mut coverage = Coverage::default();
-    for_seeds(0..10, |seed| {
+    for_seeds(effort::seeds(0..10), |seed| {
         let rng = &mut SeededRng::new(seed);
         let mut callers = Callers::default();
 
@@ -156,5 +157,8 @@ fn each_waiting_call_is_woken_and_nothing_is_left_of_it() {
         assert!(callers.probers.is_empty());
         coverage += callers.coverage;
     });
-    coverage.require([("owner", 1), ("key", 1), ("memory", 1), ("late", 1)]);
+
+    if effort::IS_FULL {
+        coverage.require([("owner", 1), ("key", 1), ("memory", 1), ("late", 1)]);
+    }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use greenroom_machine::SeededRng;
 use greenroom_resilience::{Backoff, Jitter};
 use greenroom_sim::{Coverage, for_seeds};
+use greenroom_support::effort;
 
 use super::dispatcher::{Continuation, DeliveryBatch, MessageDispatcher, Settlement};
 use crate::config::DurableConfig;
@@ -450,7 +451,7 @@ impl Run {
 #[test]
 fn dispatcher_matches_the_model() {
     let mut coverage = Coverage::default();
-    for_seeds(0..40, |seed| {
+    for_seeds(effort::seeds(0..40), |seed| {
         let mut run = Run::new(seed);
         for _ in 0..500 {
             run.step();
@@ -464,10 +465,12 @@ fn dispatcher_matches_the_model() {
         coverage += run.coverage;
     });
 
-    let batches = ["shared batch", "missing receipt", "obsolete receipt"];
-    coverage.require(batches.map(|case| (case, 1)));
-    coverage.require(["unparked", "cancelled timer"].map(|case| (case, 1)));
-    coverage.require(["full share", "full backlog"].map(|case| (case, 1)));
+    if effort::IS_FULL {
+        let batches = ["shared batch", "missing receipt", "obsolete receipt"];
+        coverage.require(batches.map(|case| (case, 1)));
+        coverage.require(["unparked", "cancelled timer"].map(|case| (case, 1)));
+        coverage.require(["full share", "full backlog"].map(|case| (case, 1)));
+    }
 }
 
 /// Delivers the next batch, and returns whether it has a message of `route`.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use greenroom_machine::SeededRng;
 use greenroom_sim::{Coverage, for_seeds};
+use greenroom_support::effort;
 use parking_lot::Mutex;
 
 use super::commit::Commit;
@@ -452,7 +453,7 @@ impl Run {
 fn shard_table_matches_the_model() {
     const STEPS: usize = 300;
     let mut coverage = Coverage::default();
-    for_seeds(0..40, |seed| {
+    for_seeds(effort::seeds(0..40), |seed| {
         let mut run = Run::new(seed);
         for _ in 0..STEPS {
             run.step();
@@ -471,13 +472,15 @@ fn shard_table_matches_the_model() {
         coverage += run.coverage;
     });
 
-    let cases = [
-        "shared write",
-        "full call",
-        "full partition",
-        "concurrent calls",
-    ];
-    coverage.require(cases.map(|case| (case, 1)));
-    let faults = ["repeated write", "lost commit", "late acknowledgment"];
-    coverage.require(faults.map(|case| (case, 1)));
+    if effort::IS_FULL {
+        let cases = [
+            "shared write",
+            "full call",
+            "full partition",
+            "concurrent calls",
+        ];
+        coverage.require(cases.map(|case| (case, 1)));
+        let faults = ["repeated write", "lost commit", "late acknowledgment"];
+        coverage.require(faults.map(|case| (case, 1)));
+    }
 }

@@ -7,6 +7,7 @@ use futures::future::{join, join_all};
 use greenroom::{ActorResult, Failure};
 use greenroom_machine::SeededRng;
 use greenroom_resilience::Backoff;
+use greenroom_support::effort;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -214,7 +215,10 @@ fn projections_miss_and_reorder_nothing_under_random_faults() {
         .snapshot_interval(5)
         .event_retention(ms(20));
 
-    let coverage = for_nodes(0..4, &config, &scenario);
-    coverage.require(["short page", "fenced write", "repeated item"].map(|case| (case, 1)));
-    coverage.require(["wait", "trimmed feed"].map(|case| (case, 1)));
+    let coverage = for_nodes(effort::seeds(0..4), &config, &scenario);
+
+    if effort::IS_FULL {
+        coverage.require(["short page", "fenced write", "repeated item"].map(|case| (case, 1)));
+        coverage.require(["wait", "trimmed feed"].map(|case| (case, 1)));
+    }
 }

@@ -2,6 +2,7 @@
 
 use greenroom_machine::SeededRng;
 use greenroom_resilience::Backoff;
+use greenroom_support::effort;
 
 use super::node::{KEYS, Step, TestNode, for_nodes, ms, random_key};
 use super::recorder::{Action, Entry, Letter};
@@ -70,7 +71,10 @@ fn messages_arrive_once_and_in_order_under_random_faults() {
         .max_attempts(2)
         .backoff(Backoff::exponential(ms(5)..=ms(20)));
 
-    let coverage = for_nodes(0..4, &config, &scenario);
-    let cases = ["lost response", "fenced write", "retried", "discarded"];
-    coverage.require(cases.map(|case| (case, 1)));
+    let coverage = for_nodes(effort::seeds(0..4), &config, &scenario);
+
+    if effort::IS_FULL {
+        let cases = ["lost response", "fenced write", "retried", "discarded"];
+        coverage.require(cases.map(|case| (case, 1)));
+    }
 }

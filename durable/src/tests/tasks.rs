@@ -7,6 +7,7 @@ use futures::future::join_all;
 use greenroom::{System, testkit};
 use greenroom_machine::SeededRng;
 use greenroom_sim::{Coverage, for_seeds};
+use greenroom_support::effort;
 use tokio::time::sleep;
 
 use super::faulty_store::{Faults, FaultyStore};
@@ -199,7 +200,7 @@ async fn play(system: &System, seed: u64, faults: Faults, worker: Worker) -> Vec
 #[test]
 fn tasks_end_once_and_keep_their_attempts_under_random_faults() {
     let mut coverage = Coverage::default();
-    for_seeds(0..4, |seed| {
+    for_seeds(effort::seeds(0..4), |seed| {
         let faults = [Faults::Errors, Faults::ErrorsAndFencing][seed as usize % 2];
         let worker = Worker::default();
         let scenario = async |system: System| play(&system, seed, faults, worker.clone()).await;
@@ -231,7 +232,9 @@ fn tasks_end_once_and_keep_their_attempts_under_random_faults() {
         }
     });
 
-    coverage.require(["completed", "refused", "exhausted"].map(|case| (case, 1)));
-    let cases = ["cancelled early", "cancelled late", "lost attempt"];
-    coverage.require(cases.map(|case| (case, 1)));
+    if effort::IS_FULL {
+        coverage.require(["completed", "refused", "exhausted"].map(|case| (case, 1)));
+        let cases = ["cancelled early", "cancelled late", "lost attempt"];
+        coverage.require(cases.map(|case| (case, 1)));
+    }
 }

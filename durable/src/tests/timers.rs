@@ -3,6 +3,7 @@
 use futures::future::join3;
 use greenroom_machine::SeededRng;
 use greenroom_resilience::Backoff;
+use greenroom_support::effort;
 use tokio::time::sleep;
 
 use super::faulty_store::Faults;
@@ -132,10 +133,13 @@ fn timers_fire_once_and_never_early_under_random_faults() {
         .max_attempts(2)
         .backoff(Backoff::exponential(ms(5)..=ms(20)));
 
-    let coverage = for_nodes(0..4, &config, &scenario);
-    coverage.require(["lost response", "fenced write", "discarded"].map(|case| (case, 1)));
-    let cases = ["replaced", "cancelled", "missed tick", "equal due time"];
-    coverage.require(cases.map(|case| (case, 1)));
+    let coverage = for_nodes(effort::seeds(0..4), &config, &scenario);
+
+    if effort::IS_FULL {
+        coverage.require(["lost response", "fenced write", "discarded"].map(|case| (case, 1)));
+        let cases = ["replaced", "cancelled", "missed tick", "equal due time"];
+        coverage.require(cases.map(|case| (case, 1)));
+    }
 }
 
 /// The first timer fires between two slow calls, and its commit is lost. The second one waits in
@@ -177,6 +181,13 @@ async fn lose_the_first_tick(node: &TestNode, _: &mut SeededRng) {
 
 #[test]
 fn timer_does_not_overtake_one_whose_commit_is_lost() {
-    let coverage = for_nodes(0..2, &DurableConfig::default(), &lose_the_first_tick);
-    coverage.require([("equal due time", 1)]);
+    let coverage = for_nodes(
+        effort::seeds(0..2),
+        &DurableConfig::default(),
+        &lose_the_first_tick,
+    );
+
+    if effort::IS_FULL {
+        coverage.require([("equal due time", 1)]);
+    }
 }

@@ -20,6 +20,7 @@ use greenroom_protocols::membership::Membership;
 use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, ReplicatedLogExt};
 use greenroom_protocols::sharding::{MemberId, ShardMap, Sharding};
 use greenroom_resilience::{CircuitBreakerConfig, Pipeline};
+use greenroom_support::effort;
 use tokio::time::{sleep, timeout};
 use tower::ServiceExt;
 
@@ -171,7 +172,7 @@ fn cluster_endpoint_reports_members_leaders_and_stuck_sagas() {
 #[test]
 fn participant_reports_in_doubt_until_the_coordinator_returns() {
     let in_doubt_runs = Cell::new(0);
-    for_seeds(0..20, |seed| {
+    for_seeds(effort::seeds(0..20), |seed| {
         run_cluster(1, async |cluster| {
             let bank = Bank::start(cluster).await;
             bank.deposit(&NORTH, "ann", 100).await;
@@ -220,9 +221,12 @@ fn participant_reports_in_doubt_until_the_coordinator_returns() {
             assert!([(100, 100), (70, 130)].contains(&sums), "{sums:?}");
         });
     });
-    assert!(
-        in_doubt_runs.get() > 2,
-        "only {} runs left a transaction in doubt",
-        in_doubt_runs.get()
-    );
+
+    if effort::IS_FULL {
+        assert!(
+            in_doubt_runs.get() > 2,
+            "only {} runs left a transaction in doubt",
+            in_doubt_runs.get()
+        );
+    }
 }

@@ -16,6 +16,7 @@ use greenroom_durable::saga::{
 use greenroom_durable::store::ReplicatedEntityStore;
 use greenroom_protocols::journal::MemoryDisk;
 use greenroom_resilience::Backoff;
+use greenroom_support::effort;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -127,7 +128,7 @@ fn transfer_definition(bank: &Bank) -> SagaDefinition<i64, i64> {
 
 #[test]
 fn transfers_complete_once_or_are_compensated_across_crashes() {
-    for_seeds(0..40, |seed| {
+    for_seeds(effort::seeds(0..40), |seed| {
         let bank = Bank::default();
         let disk = MemoryDisk::default();
         bank.0.lock().balances.insert("ann", 1_000);
@@ -337,6 +338,7 @@ fn subsaga_is_executed_and_compensated_with_its_parent() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn sagas_that_wait_or_retry_do_not_stop_the_pruning_of_idempotency_tables() {
     const PAID: SagaSignal<()> = SagaSignal::new("paid");
 
@@ -479,6 +481,7 @@ fn cancel_and_resume_wait_for_a_full_mailbox() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn step_that_is_retried_without_a_delay_does_not_hold_up_requests() {
     // The step then succeeds, so that the test fails instead of hanging.
     const MAX_FAILURES: u32 = 20_000;

@@ -400,6 +400,7 @@ fn slot(index: u64) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use greenroom_support::effort;
     use proptest::prelude::*;
 
     use super::*;
@@ -816,6 +817,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(effort::cases(256)))]
+
         #[test]
         fn random_sequences_match_model(
             ratio in prop_oneof![Just(0.0), Just(0.2), 0.0..1.0, Just(1.0)],

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use greenroom_support::effort;
 use proptest::prelude::*;
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
@@ -321,6 +322,8 @@ fn any_step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(effort::cases(256)))]
+
     #[test]
     fn random_sequences_match_model(steps in prop::collection::vec(any_step(), 0..200)) {
         let config = ThrottleConfig::default().window(ms(1_000)).min_calls(3);

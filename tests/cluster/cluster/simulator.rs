@@ -97,6 +97,7 @@ fn disk_faults_delay_lose_and_refuse_writes() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn overlapping_faults_last_until_each_is_healed() {
     bare(3).run(0..1, async |sim| {
         let n0 = sim.node(0).await;
@@ -222,6 +223,7 @@ fn commands_and_steps(report: &str) -> Vec<(f64, &str)> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn late_attempts_arrive_after_their_retries_although_their_nodes_have_crashed() {
     let setup = async |cluster: Cluster| Ok::<_, !>(counters(&cluster).await);
     let report = report(Simulation::new(3, setup), async |sim| {
@@ -247,6 +249,7 @@ fn late_attempts_arrive_after_their_retries_although_their_nodes_have_crashed() 
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn late_attempt_arrives_after_its_delay() {
     let setup = async |cluster: Cluster| Ok::<_, !>(counters(&cluster).await);
     let report = report(Simulation::new(3, setup), async |sim| {
@@ -265,6 +268,7 @@ fn late_attempt_arrives_after_its_delay() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn random_faults_include_late_attempts_and_requests() {
     let service = ExternalService::<Vec<u32>>::new("service");
     let has_late_attempt = Cell::new(false);
@@ -328,6 +332,7 @@ async fn refused_calls(cluster: &Cluster) -> u64 {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn burst_causes_refusals_but_no_election_and_no_shard_move() {
     sleepers(3).run(0..1, async |sim| {
         let cluster = sim.cluster(0).await;
@@ -367,6 +372,7 @@ fn short_burst_leaves_nothing_behind() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn node_that_still_refuses_calls_after_a_burst_is_reported() {
     let simulation = sleepers(1).configure(|_, builder| builder.toml("memory.budget = '64MiB'"));
     let report = report(simulation.repeat_every(0), async |sim| {
@@ -389,6 +395,7 @@ fn node_that_still_refuses_calls_after_a_burst_is_reported() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn random_faults_include_bursts() {
     let has_burst = Cell::new(false);
     sleepers(1).repeat_every(0).run(0..8, async |sim| {
@@ -433,6 +440,7 @@ impl Till {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn report_starts_with_the_last_commands_and_steps() {
     let setup = async |cluster: Cluster| {
         let refuse = async |_| Err::<(), _>(StepError::Refused("hunter2".to_owned()));
@@ -484,6 +492,7 @@ fn report_starts_with_the_last_commands_and_steps() {
 
 /// With a subscriber for each process, every seed would take longer than the one before.
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn all_runs_and_processes_of_a_node_share_one_subscriber() {
     // Keeping them alive prevents the reuse of their addresses.
     let subscribers = Rc::new(RefCell::new(Vec::new()));
@@ -508,6 +517,7 @@ fn all_runs_and_processes_of_a_node_share_one_subscriber() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn nodes_that_restart_during_a_skip_stay_paused() {
     bare(3).run(0..1, async |sim| {
         for fault in [Crash(0), Stop(1)] {
@@ -521,6 +531,7 @@ fn nodes_that_restart_during_a_skip_stay_paused() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn only_a_disk_that_has_failed_excuses_a_fatal_error() {
     let setup = async |cluster: Cluster| Ok::<_, !>(counters(&cluster).await);
     Simulation::new(1, setup).run(0..1, async |sim| {
@@ -569,6 +580,7 @@ fn release_can_drop_a_singleton() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn rolling_restart_runs_the_new_release_on_the_old_data() {
     let release =
         |number: u32| async move |cluster: Cluster| Ok::<_, !>((number, counters(&cluster).await));
@@ -585,6 +597,7 @@ fn rolling_restart_runs_the_new_release_on_the_old_data() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn request_that_outlasts_the_attempt_timeout_needs_a_longer_one() {
     let slow = async |sim: &SimulatedCluster<Cluster>| {
         let request = async |_: &Cluster| timeout(10 * SECOND, sleep(6 * SECOND)).await;
@@ -597,6 +610,7 @@ fn request_that_outlasts_the_attempt_timeout_needs_a_longer_one() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn failure_is_shrunk_to_the_fault_that_causes_it() {
     let counter = ExternalService::<u32>::new("counter");
     let report = report(bare(1).service(&counter), async |sim| {
@@ -628,6 +642,7 @@ fn failure_is_shrunk_to_the_fault_that_causes_it() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn shrinking_does_not_switch_to_another_assertion() {
     let counter = ExternalService::<u32>::new("counter");
     let report = report(bare(1).service(&counter), async |sim| {
@@ -662,6 +677,7 @@ fn nondeterministic_data_is_reported_without_traffic() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn nondeterminism_is_reported_with_the_first_difference() {
     let setup = async |cluster: Cluster| cluster.log::<KeyValue>("prices").await;
     let runs = Cell::new(0);
@@ -699,6 +715,7 @@ impl Stuck {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn unfinished_work_is_listed() {
     let simulation = bare(1).settle_timeout(5 * SECOND);
     let report = report(simulation, async |sim| {
@@ -723,6 +740,7 @@ fn unfinished_work_is_listed() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn settle_waits_for_the_timers_of_shards_between_two_owners() {
     let setup = async |cluster: Cluster| Ok::<_, !>(counters(&cluster).await);
     let simulation = Simulation::new(3, setup).repeat_every(0);

@@ -11,6 +11,7 @@
 )]
 
 pub mod child;
+pub mod effort;
 #[cfg(unix)]
 pub mod etcd;
 pub mod golden;

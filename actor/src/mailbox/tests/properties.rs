@@ -1,5 +1,6 @@
 //! Property tests that compare the mailbox with the reference model under random operations.
 
+use greenroom_support::effort;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
@@ -395,6 +396,8 @@ fn run(config: ModelConfig, ops: Vec<Op>) {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(effort::cases(256)))]
+
     #[test]
     fn mailbox_matches_reference_model(config in any_config(), ops in ops()) {
         run(config, ops);

@@ -3,6 +3,8 @@
 use std::thread;
 use std::time::Duration;
 
+use greenroom_support::effort;
+
 use super::super::side_queue::MAX_UNCONTENDED_SENDS;
 use super::*;
 
@@ -104,7 +106,7 @@ fn send_until_closed(mailbox: &Mailbox<(usize, u32)>, sender: usize) -> u32 {
 
 #[test]
 fn accepted_messages_wake_the_consumer_and_arrive_in_order_before_the_end() {
-    for round in 0..300 {
+    for round in 0..effort::cases(300) as usize {
         let mailbox = &mailbox(|config| config.capacity(1 + round % 40));
         let (wakeups, waker) = WakeCounter::new();
         let mut consumer = Consumer::new(mailbox);

@@ -1,5 +1,6 @@
 //! Tests of flow control with a model of the sender, the receiver and the network between them.
 
+use greenroom_support::effort;
 use proptest::prelude::*;
 
 use super::*;
@@ -102,6 +103,8 @@ impl FlowModel {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(effort::cases(256)))]
+
     #[test]
     fn buffer_is_bounded_and_sender_never_starves(
         steps in prop::collection::vec(step(), 1..400)

@@ -214,6 +214,7 @@ fn take_buffer(pool: &mut Vec<Bytes>) -> BytesMut {
 
 #[cfg(test)]
 mod tests {
+    use greenroom_support::effort;
     use proptest::prelude::*;
 
     use super::*;
@@ -230,6 +231,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(effort::cases(256)))]
+
         #[test]
         fn fragmented_packets_are_reassembled_in_order(
             lengths in prop::collection::vec((0..60_u64, 0..5 * MAX_FRAGMENT_SIZE), 1..40)

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use greenroom::testkit::{for_seeds, run_cluster};
+use greenroom_support::effort;
 use tokio::time::sleep;
 
 use super::workload::{Flow, Log, NODES, start};
@@ -15,7 +16,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(30);
 fn delivery_guarantees_hold_under_random_faults() {
     let mut lost = 0;
     let mut terminations = 0;
-    for_seeds(0..20, |seed| {
+    for_seeds(effort::seeds(0..20), |seed| {
         run_cluster(seed, async |cluster| {
             let log = start(cluster).await;
             cluster
@@ -40,8 +41,11 @@ fn delivery_guarantees_hold_under_random_faults() {
             assert_eq!(active.len(), NODES.len() * (NODES.len() - 1), "{active:?}");
         });
     });
-    assert!(lost > 0, "the faults should lose some unreliable messages");
-    assert!(terminations > 0, "the faults should cause some node losses");
+
+    if effort::IS_FULL {
+        assert!(lost > 0, "the faults should lose some unreliable messages");
+        assert!(terminations > 0, "the faults should cause some node losses");
+    }
 }
 
 fn check_flow(flow: &Flow, (writer_alive, ledger_alive): (bool, bool)) {

@@ -7,6 +7,7 @@ use futures::{StreamExt, stream};
 use greenroom::prelude::*;
 use greenroom::remote::{Node, NodeBuilder, Peer, PeerState, RemoteStream, StreamError};
 use greenroom::testkit::{TestCluster, for_seeds, run_cluster};
+use greenroom_support::effort;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -75,21 +76,23 @@ struct Coverage {
 #[test]
 fn streams_deliver_a_prefix_under_random_faults() {
     let coverage = Mutex::new(Coverage::default());
-    for_seeds(0..6, |seed| {
+    for_seeds(effort::seeds(0..6), |seed| {
         run_cluster(seed, async |cluster| run(cluster, &coverage).await);
     });
 
-    let coverage = coverage.into_inner();
-    let Coverage {
-        completed,
-        canceled,
-        lost,
-        resumed,
-    } = coverage;
-    assert!(
-        completed.min(canceled).min(lost).min(resumed) > 0,
-        "{coverage:?}"
-    );
+    if effort::IS_FULL {
+        let coverage = coverage.into_inner();
+        let Coverage {
+            completed,
+            canceled,
+            lost,
+            resumed,
+        } = coverage;
+        assert!(
+            completed.min(canceled).min(lost).min(resumed) > 0,
+            "{coverage:?}"
+        );
+    }
 }
 
 async fn run(cluster: &TestCluster, coverage: &Mutex<Coverage>) {

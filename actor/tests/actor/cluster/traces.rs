@@ -20,6 +20,7 @@ fn trace_hash(seed: u64) -> u64 {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn trace_is_determined_by_the_seed() {
     let traces: Vec<_> = (0..5).map(trace_hash).collect();
     for (seed, first) in traces.iter().enumerate() {

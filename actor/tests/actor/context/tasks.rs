@@ -278,6 +278,7 @@ async fn aborting_one_task_leaves_others_running() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn task_limit_rejects_spawns_until_tasks_finish() {
     let (_system, harness) = setup().await;
     harness.tell(

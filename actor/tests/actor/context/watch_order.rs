@@ -166,6 +166,7 @@ async fn run(kind: MailboxKind) {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn termination_signal_never_overtakes_messages() {
     for kind in [
         MailboxKind::Large,
@@ -177,6 +178,7 @@ async fn termination_signal_never_overtakes_messages() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn termination_signal_never_overtakes_messages_multi_threaded() {
     for _ in 0..5 {
         for kind in [

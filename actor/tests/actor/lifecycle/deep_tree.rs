@@ -47,6 +47,7 @@ async fn spawn_chain(system: &System) -> (ActorRef<()>, ActorRef<()>) {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn deep_tree_stops_and_drops_without_stack_overflow() {
     let system = System::new("deep");
     let (first, last) = spawn_chain(&system).await;

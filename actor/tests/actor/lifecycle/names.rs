@@ -102,6 +102,7 @@ async fn name_is_free_once_termination_is_signalled() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn child_names_are_free_when_parent_restarts() {
     let strategy = one_for_one().intensity(10_000, secs(1));
     let system = System::builder("names")

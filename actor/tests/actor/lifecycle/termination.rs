@@ -246,6 +246,7 @@ impl Actor for Counter {
 /// An actor that is polling for its next message sees the same closed mailbox after a kill as after
 /// a stop. The test runs many rounds so that some kills land in that window.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn kill_racing_with_mailbox_poll_reports_killed() {
     const MESSAGES: u32 = 3;
 

@@ -8,6 +8,8 @@ mod tree_actor;
 
 use std::time::Duration;
 
+use greenroom_support::effort;
+
 use driver::Driver;
 
 const OPERATIONS: usize = 10_000;
@@ -42,10 +44,11 @@ fn run_seeds(seeds: std::ops::Range<u64>) {
 
 #[test]
 fn invariants_hold_over_10k_random_operations() {
-    run_seeds(0..3);
+    run_seeds(effort::seeds(0..3));
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn invariants_hold_over_10k_random_operations_with_other_seeds() {
     run_seeds(100..103);
 }

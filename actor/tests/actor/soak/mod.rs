@@ -163,6 +163,7 @@ fn verify_counts(system: &System, stats: &LeafStats, branches: u64, sent: SendCo
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn every_actor_and_message_is_accounted_for_at_scale() {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)

@@ -15,6 +15,7 @@ use std::time::Duration;
 use greenroom_machine::SeededRng;
 use greenroom_resilience::Backoff;
 use greenroom_sim::{Coverage, for_seeds};
+use greenroom_support::effort;
 
 use self::model::Model;
 use self::workers::{Io, Polled, Sleep};
@@ -306,7 +307,7 @@ impl Run {
 #[test]
 fn engine_matches_the_model_and_asks_for_all_work_under_random_faults() {
     let mut coverage = Coverage::default();
-    for_seeds(0..40, |seed| {
+    for_seeds(effort::seeds(0..40), |seed| {
         let mut run = Run::new(seed);
         for _ in 0..STEPS {
             run.step();
@@ -318,26 +319,28 @@ fn engine_matches_the_model_and_asks_for_all_work_under_random_faults() {
         coverage += run.coverage;
     });
 
-    let cases = [
-        "lost request",
-        "lost response",
-        "fenced write",
-        "overtaking write",
-        "failed open",
-        "failed read of timers",
-        "failed read of tasks",
-        "unavailable recipient",
-        "failed handler",
-        "failed attempt",
-        "failed round",
-        "refused commit",
-        "retried parked entry",
-        "cancelled timer",
-        "cancelled attempt",
-        "denied attempt",
-        "inherited attempt",
-        "attempt begun with its task",
-        "full dispatcher",
-    ];
-    coverage.require(cases.map(|case| (case, 1)));
+    if effort::IS_FULL {
+        let cases = [
+            "lost request",
+            "lost response",
+            "fenced write",
+            "overtaking write",
+            "failed open",
+            "failed read of timers",
+            "failed read of tasks",
+            "unavailable recipient",
+            "failed handler",
+            "failed attempt",
+            "failed round",
+            "refused commit",
+            "retried parked entry",
+            "cancelled timer",
+            "cancelled attempt",
+            "denied attempt",
+            "inherited attempt",
+            "attempt begun with its task",
+            "full dispatcher",
+        ];
+        coverage.require(cases.map(|case| (case, 1)));
+    }
 }

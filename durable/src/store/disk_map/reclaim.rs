@@ -140,6 +140,7 @@ fn replacement(
 mod tests {
     use std::sync::Arc;
 
+    use greenroom_support::effort;
     use lsm_tree::compaction::{Leveled, MoveDown};
     use lsm_tree::{Config, Guard};
     use rand_chacha::ChaCha8Rng;
@@ -167,7 +168,7 @@ mod tests {
 
     #[test]
     fn pass_frees_removed_entries_and_changes_none() {
-        for seed in 0..6 {
+        for seed in effort::seeds(0..6) {
             let directory = tempfile::tempdir().unwrap();
             let config = Config::new(directory.path(), Default::default(), Default::default());
             let tree = config.open().unwrap();

@@ -129,6 +129,7 @@ fn backup_is_restored_on_several_members_whose_leader_passes_old_fences() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn node_of_the_old_cluster_cannot_join_or_vote() {
     run_cluster(3, async |cluster| {
         let replicas = populate(cluster).await;

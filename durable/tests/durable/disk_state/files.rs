@@ -138,6 +138,7 @@ async fn latest_snapshot(path: &Path) -> Option<PathBuf> {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn state_is_linked_at_a_restart_and_reaches_followers_and_backups() {
     let parent = tempfile::tempdir().unwrap();
     let network = MemoryNetwork::default();
@@ -184,6 +185,7 @@ async fn state_is_linked_at_a_restart_and_reaches_followers_and_backups() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn damaged_snapshot_is_reported_and_never_read_or_backed_up() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("ann");

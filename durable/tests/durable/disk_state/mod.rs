@@ -111,6 +111,7 @@ async fn start_log<A: StateMachine>(
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn records_and_owners_survive_restart_and_reach_an_empty_follower() {
     testkit::run_cluster(1, async |cluster| {
         let replicas = TestReplicas::<EntityStoreState>::start(cluster).await;

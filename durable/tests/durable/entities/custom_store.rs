@@ -57,6 +57,7 @@ fn lose_third(store: &MemoryStore, is_event: bool) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn missing_event_is_reported_with_its_number() {
     testkit::run(1, async |system| {
         let store = Arc::new(MemoryStore::default());
@@ -68,6 +69,7 @@ fn missing_event_is_reported_with_its_number() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn projection_does_not_skip_a_missing_record() {
     for (is_event, reason) in [
         (true, "event 3 of sums/ann is missing"),

@@ -33,6 +33,7 @@ impl Cart {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn only_one_small_record_remains_of_a_deleted_entity() {
     testkit::run(1, async |system| {
         let store = Arc::new(MemoryStore::default());
@@ -96,6 +97,7 @@ fn only_one_small_record_remains_of_a_deleted_entity() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn record_of_a_sender_is_removed_again_while_its_recipient_stays_in_memory() {
     testkit::run(1, async |system| {
         let store = Arc::new(MemoryStore::default());

@@ -21,6 +21,7 @@ fn run(config: DurableConfig, scenario: impl AsyncFnOnce(&Rig)) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn least_recently_used_states_of_any_type_leave_first() {
     run(DurableConfig::default(), async |rig| {
         rig.sums.get("old").add(1).await.unwrap();
@@ -51,6 +52,7 @@ fn least_recently_used_states_of_any_type_leave_first() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn entity_without_an_actor_keeps_its_state_its_timers_and_its_subscribers() {
     run(DurableConfig::default().max_active(2), async |rig| {
         let write = |key| rig.pads.get(&key).write(String::new());

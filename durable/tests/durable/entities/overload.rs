@@ -94,6 +94,7 @@ fn assert_refused_at_once(calls: &[Ended]) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn saturated_store_keeps_its_goodput_and_recovers_at_once() {
     for (factor, seconds, is_load) in [
         (3, 20, false),
@@ -146,6 +147,7 @@ fn saturated_store_keeps_its_goodput_and_recovers_at_once() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn burst_that_fits_within_its_timeouts_is_served() {
     async fn burst(count: u32, call: impl Fn(u32) -> Call<u64>) -> Vec<Ended> {
         join_all((0..count).map(|number| finish(call(number)))).await
@@ -172,6 +174,7 @@ fn burst_that_fits_within_its_timeouts_is_served() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn busy_key_starves_no_other_key_or_type_and_no_timer() {
     // The first key is limited by the store, and the second by its handler.
     for handler_time in [None, Some(SECOND / CAPACITY)] {
@@ -200,6 +203,7 @@ fn busy_key_starves_no_other_key_or_type_and_no_timer() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn entity_whose_handler_takes_much_of_the_timeout_keeps_answering() {
     for (handler_millis, timeout, rate) in [(2_000, 5, 2), (400, 1, 8), (1_500, 5, 7)] {
         run(async |rig| {
@@ -234,6 +238,7 @@ fn light_traffic_is_not_taken_for_the_capacity_of_an_entity() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn patient_callers_do_not_lock_out_the_others() {
     run(async |rig| {
         limit_store(rig, 200).await;
@@ -246,6 +251,7 @@ fn patient_callers_do_not_lock_out_the_others() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn refusal_is_never_given_for_a_command_that_takes_effect() {
     run(async |rig| {
         limit_store(rig, 0).await;
@@ -270,6 +276,7 @@ fn refusal_is_never_given_for_a_command_that_takes_effect() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn resends_after_an_outage_do_not_add_to_an_overload() {
     run(async |rig| {
         limit_store(rig, 0).await;
@@ -324,6 +331,7 @@ fn command_whose_caller_has_left_is_dropped_before_its_load_and_its_handler() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn read_that_hangs_delays_only_its_own_entities_and_is_repeated() {
     run(async |rig| {
         rig.conditions.lock().hanging_reads = 1;

@@ -163,6 +163,7 @@ async fn check_outage(system: System, delay: Duration) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn partition_that_fails_or_hangs_holds_up_no_other() {
     for delay in [SECOND, 60 * SECOND] {
         testkit::run(1, async |system| check_outage(system, delay).await);

@@ -51,6 +51,7 @@ impl Tally {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn only_growth_is_refused_and_waiting_work_resumes_when_the_alarm_ends() {
     testkit::run(1, async |system| {
         let (_, log) = start_log(&system, "events", &MemoryDisk::default()).await;

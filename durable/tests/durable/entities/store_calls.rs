@@ -223,6 +223,7 @@ fn write_that_always_fails_holds_up_only_its_shard() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn commands_behind_a_failing_write_leave_room_for_other_shards() {
     Rig::run(&DurableConfig::default(), async |rig| {
         let calls = (0..600).map(|_| rig.notes.get(&0).note(POISON.repeat(10_000)));
@@ -233,6 +234,7 @@ fn commands_behind_a_failing_write_leave_room_for_other_shards() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn loads_do_not_read_the_large_commands_of_request_ids() {
     let config = DurableConfig::default();
     Rig::run(&config, async |rig| {
@@ -254,6 +256,7 @@ fn loads_do_not_read_the_large_commands_of_request_ids() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn request_ids_are_looked_up_only_if_they_may_be_stored() {
     for (max_cached_request_ids, lookups) in [(1_000, 1..=3), (10, 200..=250)] {
         let config = DurableConfig::default().max_cached_request_ids(max_cached_request_ids);
@@ -288,6 +291,7 @@ fn request_ids_are_looked_up_only_if_they_may_be_stored() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn load_is_one_read_without_the_events_that_the_snapshot_has() {
     let config = DurableConfig::default();
     Rig::run(&config, async |rig| {
@@ -344,6 +348,7 @@ fn projection_reads_only_what_exceeds_its_buffer_and_stores_few_cursors() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn tick_passes_no_consumed_or_cancelled_timer_and_replaces_no_record() {
     Rig::run(&DurableConfig::default(), async |rig| {
         rig.notes.get(&0).tick(100).await.unwrap();

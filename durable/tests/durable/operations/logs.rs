@@ -20,6 +20,7 @@ use crate::test_store::{Hooks, StoreCall, TestStore};
 const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn snapshots_and_membership_changes_are_logged() {
     let lines = Logs::capture(Filter::Level(Level::INFO));
 

@@ -61,6 +61,7 @@ fn spawn_reporter(inspector: Inspector, system: &System) -> tokio::task::JoinHan
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn age_of_an_in_doubt_transaction_is_reported() {
     // Kill the coordinator later each time, until that happens between the vote and the decision.
     let is_reported = (0..20).any(|millis| {

@@ -37,6 +37,7 @@ impl Payload for String {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn every_type_and_schema_change_decodes_or_fails_clearly() {
     for (store, record) in STORES {
         for (old, expected) in cases() {

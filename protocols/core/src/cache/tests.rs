@@ -9,6 +9,7 @@ use greenroom_machine::{Machine, SeededRng, Timers};
 use greenroom_sim::{
     Coverage, Effect, Fault, FaultMix, Link, Node, NodeId, Received, Schedule, World, for_schedules,
 };
+use greenroom_support::effort;
 
 use super::{CacheNode, DistributedCacheConfig, Entry, Input, LoadError, Message, Output, Store};
 use crate::test_support::ms;
@@ -385,17 +386,21 @@ fn staleness_is_bounded_under_random_faults() {
             Fault::ClockDrift(sampler.node(), sampler.integer(-500..500))
         });
 
-    for_schedules(0..100, &mix, scenario).require([
-        ("restart", 50),
-        ("pause", 50),
-        ("partition", 100),
-        ("duplicated", 1_000),
-        ("coalesced get", 200),
-        ("failed load", 50),
-        ("discarded value", 100),
-        ("complete invalidation", 500),
-        ("unconfirmed invalidation", 20),
-        ("clear", 5),
-        ("stale value within the bound", 500),
-    ]);
+    let coverage = for_schedules(effort::seeds(0..100), &mix, scenario);
+
+    if effort::IS_FULL {
+        coverage.require([
+            ("restart", 50),
+            ("pause", 50),
+            ("partition", 100),
+            ("duplicated", 1_000),
+            ("coalesced get", 200),
+            ("failed load", 50),
+            ("discarded value", 100),
+            ("complete invalidation", 500),
+            ("unconfirmed invalidation", 20),
+            ("clear", 5),
+            ("stale value within the bound", 500),
+        ]);
+    }
 }

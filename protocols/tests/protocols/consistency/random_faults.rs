@@ -12,6 +12,7 @@ use greenroom_protocols::consistency::Consistency::{
 use greenroom_protocols::consistency::{ConsistencyError, SessionToken};
 use greenroom_sim::Coverage;
 use greenroom_sim::check::{self, CallId, History, KeyValue, RegisterOp, RegisterRet, Violation};
+use greenroom_support::effort;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep, timeout};
@@ -227,7 +228,7 @@ async fn simulate(cluster: &TestCluster, seed: u64, level: Consistency) -> Run {
 #[test]
 fn levels_keep_their_guarantees_under_random_faults() {
     let mut coverage = Coverage::default();
-    for_seeds(0..12, |seed| {
+    for_seeds(effort::seeds(0..12), |seed| {
         let level = [Sequential, Causal][seed as usize % 2];
         let (histories, counts) = run_cluster(seed, async |cluster| {
             let run = simulate(cluster, seed, level).await;
@@ -254,17 +255,19 @@ fn levels_keep_their_guarantees_under_random_faults() {
         count("non-monotonic read", check::monotonic_reads(eventual));
     });
 
-    coverage.require([
-        ("partition", 10),
-        ("restart", 4),
-        ("slow link", 4),
-        ("write", 100),
-        ("read", 500),
-        ("indeterminate write", 5),
-        ("refused read", 50),
-        ("stale sequential read", 1),
-        ("causal but not sequential", 1),
-        ("own write missed", 1),
-        ("non-monotonic read", 1),
-    ]);
+    if effort::IS_FULL {
+        coverage.require([
+            ("partition", 10),
+            ("restart", 4),
+            ("slow link", 4),
+            ("write", 100),
+            ("read", 500),
+            ("indeterminate write", 5),
+            ("refused read", 50),
+            ("stale sequential read", 1),
+            ("causal but not sequential", 1),
+            ("own write missed", 1),
+            ("non-monotonic read", 1),
+        ]);
+    }
 }

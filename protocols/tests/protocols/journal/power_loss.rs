@@ -2,6 +2,7 @@
 
 use greenroom::testkit::for_seeds;
 use greenroom_protocols::journal::{MemoryStorage, RecordKey, Storage, WriteOp};
+use greenroom_support::effort;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
 
@@ -99,7 +100,7 @@ impl Run {
 
 #[test]
 fn acknowledged_batches_survive_power_loss_at_every_point() {
-    for_seeds(0..2, |seed| {
+    for_seeds(effort::seeds(0..2), |seed| {
         for point in 0.. {
             let mut run = Run::new(seed, point);
             run.disk.fail_after(point);
@@ -118,7 +119,7 @@ fn acknowledged_batches_survive_power_loss_at_every_point() {
 
 #[test]
 fn storage_matches_its_model_across_crashes_and_compaction() {
-    for_seeds(0..20, |seed| {
+    for_seeds(effort::seeds(0..20), |seed| {
         let mut run = Run::new(seed, seed);
         for _ in 0..100 {
             // Many crashes interrupt the recovery from the previous one.

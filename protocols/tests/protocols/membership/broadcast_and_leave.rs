@@ -165,6 +165,7 @@ fn leave_reaches_the_members_after_a_short_outage() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn gossip_for_unreachable_members_neither_delays_the_leave_nor_is_lost_work() {
     // The connections fail some seconds into the partition, and each packet then waits for a dial.
     for seconds in [0, 3, 6, 9, 12, 15, 30] {
@@ -229,6 +230,7 @@ fn watcher_is_notified_when_a_node_dies_after_leaving() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn remote_refs_work_after_long_idle_periods() {
     run_cluster(3, async |cluster| {
         let members = TestMembers::start(cluster).await;

@@ -6,6 +6,7 @@ use greenroom::StopReason;
 use greenroom::prelude::*;
 use greenroom::testkit::{for_seeds, run_cluster};
 use greenroom_protocols::membership::MembershipEvent;
+use greenroom_support::effort;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::support::{GreeterCalls, GreeterMsg, NODES, TestMembers};
@@ -32,7 +33,7 @@ async fn assert_node_lost(greeter: &ActorRef<GreeterMsg>) {
 
 #[test]
 fn watcher_is_notified_when_a_node_goes_down() {
-    for_seeds(0..10, |seed| {
+    for_seeds(effort::seeds(0..10), |seed| {
         run_cluster(seed, async |cluster| {
             let members = TestMembers::start(cluster).await;
             let ann = members.get("ann");
@@ -86,7 +87,7 @@ fn restarted_node_has_new_generation_and_old_refs_stay_dead() {
 
 #[test]
 fn short_pause_or_connection_reset_marks_no_member_down() {
-    for_seeds(0..10, |seed| {
+    for_seeds(effort::seeds(0..10), |seed| {
         run_cluster(seed, async |cluster| {
             let members = TestMembers::start(cluster).await;
             let before = members.view("ann").await;
@@ -109,7 +110,7 @@ fn short_pause_or_connection_reset_marks_no_member_down() {
 
 #[test]
 fn refs_resolved_right_after_a_quick_restart_stay_valid() {
-    for_seeds(0..10, |seed| {
+    for_seeds(effort::seeds(0..10), |seed| {
         run_cluster(seed, async |cluster| {
             let members = TestMembers::start(cluster).await;
             cluster.restart("cal").await;
@@ -128,7 +129,7 @@ fn refs_resolved_right_after_a_quick_restart_stay_valid() {
 
 #[test]
 fn partitioned_cluster_splits_and_merges_after_healing() {
-    for_seeds(0..5, |seed| {
+    for_seeds(effort::seeds(0..5), |seed| {
         run_cluster(seed, async |cluster| {
             let members = TestMembers::start(cluster).await;
             let minority = ["ann", "bea"];

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use greenroom::testkit::{TestCluster, for_seeds, run_cluster};
 use greenroom_protocols::membership::SplitBrainStrategy;
+use greenroom_support::effort;
 use tokio::time::{sleep, timeout};
 
 use super::support::{NODES, TestMembers};
@@ -51,7 +52,7 @@ fn partition(cluster: &TestCluster, minority: &[&str], majority: &[&str]) {
 
 #[test]
 fn minority_loses_split_brain_and_majority_survives() {
-    for_seeds(0..3, |seed| {
+    for_seeds(effort::seeds(0..3), |seed| {
         run_cluster(seed, async |cluster| {
             let members = TestMembers::start(cluster).await;
             let (minority, majority) = NODES.split_at(2);
@@ -87,6 +88,7 @@ fn successive_failures_within_stable_after_count_together() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn members_that_left_gracefully_do_not_count_as_lost() {
     run_cluster(2, async |cluster| {
         let members = TestMembers::start(cluster).await;

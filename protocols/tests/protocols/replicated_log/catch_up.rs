@@ -96,6 +96,7 @@ fn run(max_follower_lag: Option<usize>, latency: Option<Duration>) -> ([u64; 2],
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn follower_catches_up_with_a_saturated_log_only_if_the_leader_throttles() {
     let (_, lag) = run(None, None);
     assert!(lag > 100, "the clients do not saturate the log: {lag}");

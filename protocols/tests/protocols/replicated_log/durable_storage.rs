@@ -6,6 +6,7 @@ use super::restarts::assert_log_survives_restarts;
 use super::support::NODES;
 
 #[tokio::test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn log_on_files_survives_restarts() {
     let dir = tempfile::tempdir().expect("a temp dir is created");
     assert_log_survives_restarts(async |system, index| {

@@ -100,6 +100,7 @@ fn briefly_paused_leader_resumes_its_leader_task() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn replica_survives_panicking_read_and_read_flood() {
     run_cluster(3, async |cluster| {
         let replicas: TestReplicas<Registers> = TestReplicas::start(cluster).await;

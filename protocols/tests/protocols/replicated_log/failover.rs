@@ -9,13 +9,14 @@ use greenroom::testkit::{for_seeds, run_cluster};
 use greenroom_protocols::replicated_log::{
     KeyValue, KvCommand, MemberKind, ProposeError, RaftConfig, ReplicatedLogExt,
 };
+use greenroom_support::effort;
 use tokio::time::{Instant, sleep};
 
 use super::support::{Command, NODES, Registers, TestReplicas};
 
 #[test]
 fn log_survives_leader_loss_and_restarted_node_catches_up() {
-    for_seeds(0..5, |seed| {
+    for_seeds(effort::seeds(0..5), |seed| {
         run_cluster(seed, async |cluster| {
             let replicas: TestReplicas<Registers> = TestReplicas::start(cluster).await;
             replicas
@@ -48,7 +49,7 @@ fn log_survives_leader_loss_and_restarted_node_catches_up() {
 
 #[test]
 fn replica_with_failed_disk_stops_and_the_others_continue() {
-    for_seeds(0..6, |seed| {
+    for_seeds(effort::seeds(0..6), |seed| {
         run_cluster(seed, async |cluster| {
             let replicas: TestReplicas<Registers> = TestReplicas::start(cluster).await;
             let leader = replicas.wait_for_leader().await;
@@ -84,7 +85,7 @@ fn replica_with_failed_disk_stops_and_the_others_continue() {
 
 #[test]
 fn new_node_joins_automatically_and_can_become_sole_voter() {
-    for_seeds(0..3, |seed| {
+    for_seeds(effort::seeds(0..3), |seed| {
         run_cluster(seed, async |cluster| {
             let replicas: TestReplicas<Registers> = TestReplicas::start(cluster).await;
             let result = replicas.log("ann").propose(&Command::Add(1, 7)).await;
@@ -120,7 +121,7 @@ fn new_node_joins_automatically_and_can_become_sole_voter() {
 
 #[test]
 fn node_with_wiped_journal_rejoins_as_voter() {
-    for_seeds(0..3, |seed| {
+    for_seeds(effort::seeds(0..3), |seed| {
         run_cluster(seed, async |cluster| {
             let replicas: TestReplicas<Registers> = TestReplicas::start(cluster).await;
             let add = async |name: &str| replicas.log(name).propose(&Command::Add(1, 1)).await;
@@ -174,6 +175,7 @@ fn demoted_learner_is_not_promoted_again() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn large_snapshot_is_installed_on_a_wiped_node() {
     run_cluster(2, async |cluster| {
         let replicas: TestReplicas<KeyValue> = TestReplicas::start(cluster).await;
@@ -201,7 +203,7 @@ fn large_snapshot_is_installed_on_a_wiped_node() {
 
 #[test]
 fn proposal_forwarded_to_dead_leader_is_unknown_after_election() {
-    for_seeds(0..5, |seed| {
+    for_seeds(effort::seeds(0..5), |seed| {
         run_cluster(seed, async |cluster| {
             let replicas: TestReplicas<Registers> = TestReplicas::start(cluster).await;
             let leader = replicas.wait_for_leader().await;
@@ -241,7 +243,7 @@ fn proposal_forwarded_to_dead_leader_is_unknown_after_election() {
 /// working connection.
 #[test]
 fn earlier_follower_restart_does_not_delay_election() {
-    for_seeds(0..10, |seed| {
+    for_seeds(effort::seeds(0..10), |seed| {
         run_cluster(seed, async |cluster| {
             let replicas: TestReplicas<Registers> = TestReplicas::start(cluster).await;
             let leader = replicas.wait_for_leader().await;

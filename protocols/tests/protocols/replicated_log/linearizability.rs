@@ -11,6 +11,7 @@ use greenroom_protocols::replicated_log::{
     SessionResponse, Sessions,
 };
 use greenroom_sim::check::{self, History, RegisterOp, RegisterRet, linearizable};
+use greenroom_support::effort;
 use tokio::time::{Instant, sleep};
 
 use super::support::{NODES, TestReplicas, inject_faults_until_completed};
@@ -113,7 +114,7 @@ fn to_register_ret(stored: Option<replicated_log::Versioned>) -> RegisterRet<u64
 
 #[test]
 fn kv_store_is_linearizable_under_random_faults() {
-    for_seeds(0..3, |seed| {
+    for_seeds(effort::seeds(0..3), |seed| {
         run_cluster(seed, async |cluster| {
             let replicas = TestReplicas::start(cluster).await;
             let history = RefCell::new(History::new());

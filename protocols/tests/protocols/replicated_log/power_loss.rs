@@ -3,6 +3,7 @@
 use futures::future::{join, join_all};
 use greenroom::testkit::{for_seeds, run_cluster};
 use greenroom_protocols::journal::FileStorage;
+use greenroom_support::effort;
 
 use super::support::{Command, NODES, Registers, TestDisk, TestReplicas};
 use crate::disk::FaultyDisk;
@@ -24,7 +25,7 @@ impl TestDisk for FaultyDisk {
 
 #[test]
 fn acknowledged_writes_survive_power_loss_under_random_faults() {
-    for_seeds(0..2, |seed| {
+    for_seeds(effort::seeds(0..2), |seed| {
         run_cluster(seed, async |cluster| {
             let replicas: TestReplicas<Registers, FaultyDisk> = TestReplicas::start(cluster).await;
             let mut acknowledged = 0;
@@ -65,7 +66,7 @@ fn acknowledged_writes_survive_power_loss_under_random_faults() {
 
 #[test]
 fn log_recovers_after_all_replicas_lose_power_during_a_write() {
-    for_seeds(0..3, |seed| {
+    for_seeds(effort::seeds(0..3), |seed| {
         run_cluster(seed, async |cluster| {
             let replicas: TestReplicas<Registers, FaultyDisk> = TestReplicas::start(cluster).await;
             for round in 0..6 {

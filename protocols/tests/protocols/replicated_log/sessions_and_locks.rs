@@ -9,6 +9,7 @@ use greenroom_protocols::lock::{self, LockError, Locks};
 use greenroom_protocols::replicated_log::{
     KeyValue, KvCommand, ProposeError, SessionRequest, Sessions, StateMachine,
 };
+use greenroom_support::effort;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::support::{Command, NODES, Registers, TestReplicas, inject_faults_until_completed};
@@ -19,7 +20,7 @@ const fn secs(secs: u64) -> Duration {
 
 #[test]
 fn session_applies_each_command_once_under_random_faults() {
-    for_seeds(0..2, |seed| {
+    for_seeds(effort::seeds(0..2), |seed| {
         run_cluster(seed, async |cluster| {
             let replicas: TestReplicas<Sessions<Registers>> = TestReplicas::start(cluster).await;
             let is_over = Cell::new(false);
@@ -108,6 +109,7 @@ fn compare_and_swap_rejects_stale_version() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn full_session_table_refuses_until_a_session_is_closed_or_idle() {
     run_cluster(1, async |cluster| {
         let replicas: TestReplicas<Sessions<Registers>> = TestReplicas::start(cluster).await;
@@ -213,6 +215,7 @@ fn impatient_callers_take_over_from_a_crashed_holder() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn lock_is_released_after_an_outage_and_passed_on_promptly() {
     run_cluster(1, async |cluster| {
         let replicas: TestReplicas<Locks> = TestReplicas::start(cluster).await;
@@ -256,6 +259,7 @@ fn lock_is_renewed_while_its_holder_is_alive() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn lock_is_exclusive_and_recovers_from_dead_holders_under_random_faults() {
     for_seeds(0..1, |seed| {
         run_cluster(seed, async |cluster| {

@@ -144,6 +144,7 @@ async fn start_gated<const GATE: usize>(
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn heartbeats_and_replication_continue_while_a_state_is_serialized() {
     let gate = Closed(1);
     let (journals, logs) = start_gated::<1>(&NODES).await;
@@ -250,6 +251,7 @@ async fn assert_has_keys(log: &ReplicatedLog<KeyValue>, count: u8) {
 
 /// After 40 MB, the first commands have been evicted from memory, but none has been compacted.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn lagging_follower_gets_evicted_commands_from_the_journal() {
     let network = MemoryNetwork::default();
     let disks = NODES.map(|_| MemoryDisk::default());
@@ -397,6 +399,7 @@ async fn count(log: &ReplicatedLog<Count>, command: &str) -> u64 {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn snapshot_from_the_leader_waits_for_the_followers_own() {
     let gate = Closed(3);
     let network = MemoryNetwork::default();
@@ -444,6 +447,7 @@ async fn read_count<const GATE: usize>(log: &ReplicatedLog<Gated<GATE>>) -> u64 
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn follower_takes_part_in_an_election_while_it_restores_a_snapshot() {
     let gate = Closed(4);
     let network = MemoryNetwork::default();

@@ -19,6 +19,7 @@ use super::idle::host_idle;
 use crate::replicated_log::support::NODES;
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn node_with_failed_disk_gives_up_shards_and_leadership() {
     for (is_leader, shuts_down) in [(true, true), (true, false), (false, true), (false, false)] {
         testkit::run(1, async |_| {

@@ -30,6 +30,7 @@ fn in_memory_table_passes_conformance_suite() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn file_table_passes_conformance_suite() {
     use greenroom::System;
     use greenroom_protocols::journal::FileStorage;

@@ -20,6 +20,7 @@ use greenroom_protocols::two_phase::{
     TransactionId, TwoPhaseConfig, enable_discovery, run_coordinator_failover,
 };
 use greenroom_protocols_core::two_phase::CoordinatorRecord;
+use greenroom_support::effort;
 use greenroom_support::logs::{Filter, Logs};
 use greenroom_support::wait::Wait;
 use tokio::time::{sleep, timeout};
@@ -136,7 +137,7 @@ impl Nodes {
 #[test]
 fn failover_finishes_transactions_of_a_lost_coordinator() {
     let in_doubt_runs = Cell::new(0);
-    for_seeds(0..10, |seed| {
+    for_seeds(effort::seeds(0..10), |seed| {
         run_cluster(seed, async |cluster| {
             let nodes = Nodes::start(cluster).await;
             WAIT.until_ok(async || nodes.transfer("ann").await).await;
@@ -167,14 +168,18 @@ fn failover_finishes_transactions_of_a_lost_coordinator() {
             assert_eq!(nodes.transfer("bea").await, Ok(()));
         });
     });
-    assert!(
-        in_doubt_runs.get() > 2,
-        "only {} runs left a transaction in doubt",
-        in_doubt_runs.get()
-    );
+
+    if effort::IS_FULL {
+        assert!(
+            in_doubt_runs.get() > 2,
+            "only {} runs left a transaction in doubt",
+            in_doubt_runs.get()
+        );
+    }
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn restarted_coordinator_commits_again_after_failover() {
     run_cluster(1, async |cluster| {
         let nodes = Nodes::start(cluster).await;
@@ -194,6 +199,7 @@ fn restarted_coordinator_commits_again_after_failover() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn oldest_replacements_are_retired_and_their_epochs_are_not_reused() {
     testkit::run(1, async |system| {
         let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;

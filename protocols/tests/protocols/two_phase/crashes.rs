@@ -26,6 +26,7 @@ async fn open_store(system: &System, dir: &TempDir) -> JournalStore {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn tables_on_files_conserve_money_across_crashes() {
     let dir = tempfile::tempdir().expect("a temp dir is created");
     let open = async |system: &System| {

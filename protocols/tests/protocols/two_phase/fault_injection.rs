@@ -13,6 +13,7 @@ use greenroom_protocols::journal::{
 use greenroom_protocols::two_phase::{
     Coordinator, CoordinatorExt, NoVoteReason, TransactionError, TwoPhaseConfig,
 };
+use greenroom_support::effort;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::bank::{Adjust, Bank, NODES, NORTH, SOUTH, open_accounts};
@@ -23,7 +24,7 @@ const RUN_DURATION: Duration = Duration::from_secs(60);
 fn money_is_conserved_under_random_faults() {
     let committed = Cell::new(0);
     let failed = Cell::new(0);
-    for_seeds(0..12, |seed| {
+    for_seeds(effort::seeds(0..12), |seed| {
         run_cluster(seed, async |cluster| {
             let bank = Bank::start(cluster).await;
             let names = ["a", "b", "c", "d", "e"];
@@ -68,12 +69,14 @@ fn money_is_conserved_under_random_faults() {
         });
     });
 
-    let committed = committed.get();
-    let failed = failed.get();
-    assert!(
-        committed > 1_500 && failed > 150,
-        "too few outcomes: {committed} committed, {failed} failed or unknown"
-    );
+    if effort::IS_FULL {
+        let committed = committed.get();
+        let failed = failed.get();
+        assert!(
+            committed > 1_500 && failed > 150,
+            "too few outcomes: {committed} committed, {failed} failed or unknown"
+        );
+    }
 }
 
 /// A storage that simulates a process crash during a write. `is_durable` sets whether that write

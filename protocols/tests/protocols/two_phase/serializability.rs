@@ -20,6 +20,7 @@ use greenroom_protocols::two_phase::{
     Coordinator, CoordinatorExt, Participant, ParticipantKey, ParticipantKeyExt, TableOperation,
     TableTransaction, TransactionalTable, TwoPhaseConfig, enable_discovery,
 };
+use greenroom_support::effort;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -183,7 +184,7 @@ fn check_serializable(
 
 #[test]
 fn transactions_are_serializable_under_random_faults() {
-    for_seeds(0..3, |seed| {
+    for_seeds(effort::seeds(0..3), |seed| {
         run_cluster(seed, async |cluster| {
             let nodes = Nodes::default();
             for name in NODES {

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use greenroom_support::effort;
 use proptest::prelude::*;
 use tokio::time::advance;
 
@@ -351,6 +352,8 @@ fn any_step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(effort::cases(256)))]
+
     #[test]
     fn random_operations_preserve_invariants(
         index in 0..3_usize,

@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 
+use greenroom_support::effort;
 use proptest::prelude::*;
 
 use super::*;
@@ -303,6 +304,8 @@ fn any_step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(effort::cases(256)))]
+
     #[test]
     fn long_random_sequences_match_model(
         rate in 0.05..=1.0,

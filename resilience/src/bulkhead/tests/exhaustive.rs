@@ -66,7 +66,8 @@ fn all_interleavings_with_mixed_priorities_match_model() {
 }
 
 #[test]
-fn all_interleavings_with_resizing_match_model() {
+#[ignore = "slow"]
+fn all_interleavings_with_resizing_match_model_slow() {
     let steps = steps([0, 0, 2, 2], &[1, 2]);
     let single_permit = BulkheadConfig::max_concurrent_calls(1)
         .max_queued(2)

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use greenroom_support::effort;
 use proptest::prelude::*;
 
 use super::super::BulkheadConfig;
@@ -21,6 +22,8 @@ fn any_step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(effort::cases(256)))]
+
     #[test]
     fn random_steps_match_model(
         (max_concurrent, max_queued, wait) in (1..6_usize, 0..10_usize, 1..20_u64),

@@ -138,6 +138,7 @@ async fn metric(cache: &impl Statistics, name: &str) -> u64 {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn callers_share_one_load_until_it_is_invalidated_or_expires() {
     simulate(1, async |sim, database| {
         let (_, caches) = hosts(sim).await;
@@ -170,6 +171,7 @@ fn callers_share_one_load_until_it_is_invalidated_or_expires() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn burst_of_invalidations_leaves_other_keys_cached() {
     simulate(6, async |sim, database| {
         let (_, [primary, _, other]) = hosts(sim).await;
@@ -185,6 +187,7 @@ fn burst_of_invalidations_leaves_other_keys_cached() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn staleness_is_bounded_under_random_faults() {
     const DURATION: Duration = Duration::from_secs(60);
 
@@ -227,6 +230,7 @@ fn staleness_is_bounded_under_random_faults() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn stalled_membership_does_not_remove_the_node() {
     // Timers must fire while the membership is busy.
     let mut runtime = tokio::runtime::Builder::new_current_thread();
@@ -293,6 +297,7 @@ async fn largest_values_are_served_and_replicated() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn batched_gets_return_their_own_values_and_hits_do_not_wait_for_loads() {
     simulate(8, async |sim, database| {
         let (_, [_, _, other]) = hosts(sim).await;
@@ -322,6 +327,7 @@ fn batched_gets_return_their_own_values_and_hits_do_not_wait_for_loads() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn batch_outlives_the_caller_that_opened_it() {
     simulate(9, async |sim, _| {
         let (_, [_, _, other]) = hosts(sim).await;
@@ -345,6 +351,7 @@ fn batch_outlives_the_caller_that_opened_it() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn batched_gets_fail_over_in_time_and_deadlines_still_apply() {
     simulate(10, async |sim, _| {
         let ([primary, ..], [_, _, other]) = hosts(sim).await;
@@ -373,6 +380,7 @@ fn batched_gets_fail_over_in_time_and_deadlines_still_apply() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn abandoned_get_does_not_cause_another_load() {
     simulate(7, async |sim, database| {
         let (_, [_, _, other]) = hosts(sim).await;
@@ -387,6 +395,7 @@ fn abandoned_get_does_not_cause_another_load() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn failed_loads_reach_all_callers_and_are_not_cached() {
     simulate(2, async |sim, database| {
         let (_, caches) = hosts(sim).await;
@@ -411,6 +420,7 @@ fn failed_loads_reach_all_callers_and_are_not_cached() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn other_owner_takes_over_from_a_killed_primary() {
     for is_loading in [false, true] {
         simulate(3, async |sim, database| {
@@ -443,6 +453,7 @@ fn other_owner_takes_over_from_a_killed_primary() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn partitioned_host_is_stale_until_the_ttl_or_the_repair() {
     simulate(4, async |sim, database| {
         let ([node, ..], [primary, _, other]) = hosts(sim).await;
@@ -476,6 +487,7 @@ fn partitioned_host_is_stale_until_the_ttl_or_the_repair() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn host_that_missed_too_many_invalidations_clears_its_store() {
     simulate(5, async |sim, database| {
         let ([node, ..], [primary, _, other]) = hosts(sim).await;

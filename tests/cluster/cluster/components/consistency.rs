@@ -29,6 +29,7 @@ async fn put(log: &ConsistentLog<KeyValue>, token: &mut SessionToken, key: &str)
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn restore_from_a_backup_rejects_tokens_with_lost_writes() {
     let dir = TempDir::new().unwrap();
     let old = dir.path().join("old");

@@ -33,6 +33,7 @@ async fn start_nodes() -> Vec<Cluster> {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn job_that_panics_is_reported_and_runs_again_with_a_backoff() {
     let nodes = start_nodes().await;
     let logs = Logs::capture(Filter::AtLeast(Level::ERROR));
@@ -56,6 +57,7 @@ async fn job_that_panics_is_reported_and_runs_again_with_a_backoff() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn shutdown_lets_the_job_of_a_leader_finish_and_then_hands_over() {
     for (stop_time, latest_handover) in STOP_TIMES {
         let nodes = start_nodes().await;
@@ -87,6 +89,7 @@ async fn shutdown_lets_the_job_of_a_leader_finish_and_then_hands_over() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn shutdown_lets_the_holder_of_a_lock_finish_and_then_releases_it() {
     for (stop_time, latest_handover) in STOP_TIMES {
         let nodes = start_nodes().await;
@@ -130,6 +133,7 @@ impl Importer {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn handlers_learn_of_a_shutdown_from_their_lease_and_can_still_take_locks() {
     let nodes = start_nodes().await;
     let lock = nodes[0].lock("import").await.unwrap();
@@ -162,6 +166,7 @@ async fn held_lock_is_not_tried_successfully_and_cannot_be_awaited_by_its_holder
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn watch_starts_with_the_current_members_and_ends_with_the_node() {
     let nodes = start_nodes().await;
     sleep(5 * SECOND).await;

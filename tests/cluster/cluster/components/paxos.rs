@@ -108,6 +108,7 @@ async fn chosen_without_n3() -> Deployment {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn competing_proposers_agree_across_a_partition() {
     let nodes = simulation(4, async |cluster| open(&cluster).await);
     nodes.configure(three_slow_voters).run(1..2, async |sim| {
@@ -134,6 +135,7 @@ fn competing_proposers_agree_across_a_partition() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn acceptor_that_lost_its_disk_does_not_vote() {
     let mut deployment = chosen_without_n3().await;
     deployment.disks.remove("n2");
@@ -158,6 +160,7 @@ async fn acceptor_that_lost_its_disk_does_not_vote() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn majority_of_changed_voters_cannot_choose_again() {
     let mut deployment = chosen_without_n3().await;
     let voters = ["n1", "n3", "n4"].map(|voter| (voter, format!("{voter}:7000")));
@@ -174,6 +177,7 @@ async fn majority_of_changed_voters_cannot_choose_again() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn invalid_input_is_refused_and_changes_nothing() {
     let mut deployment = Deployment::default();
     let (n1, register) = start_with_register(deployment.builder("n1")).await;
@@ -294,6 +298,7 @@ async fn voters_from_discovery_are_the_acceptors() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn value_outlives_all_of_its_acceptors() {
     let mut deployment = Deployment::default();
     let nodes = join_all(VOTERS.map(|name| start_with_register(deployment.builder(name)))).await;

@@ -92,6 +92,7 @@ async fn metric(cluster: &Cluster, name: &str) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn hash_collections_survive_view_change_state_transfer_and_restart() {
     let mut deployment = Deployment::default();
     let mut nodes = deployment.start_all(&NODES).await;
@@ -205,6 +206,7 @@ impl StateMachine for Victim {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn faulty_commands_change_nothing_across_state_transfer_and_restart() {
     let attacks = [
         (Attack::Panic, "panicked in `apply`"),
@@ -259,6 +261,7 @@ async fn faulty_commands_change_nothing_across_state_transfer_and_restart() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn concurrent_commands_are_applied_once() {
     let nodes = Deployment::default().start_all(&NODES).await;
     let groups = join_all(nodes.iter().map(join::<Sum>)).await;
@@ -286,6 +289,7 @@ impl RemoteMessage for Packet {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn bad_input_is_rejected_and_changes_nothing() {
     let nodes = Deployment::default().start_all(&NODES).await;
     let groups = join_all(nodes[..4].iter().map(join::<Tags>)).await;
@@ -321,6 +325,7 @@ async fn bad_input_is_rejected_and_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn signatures_are_invalid_under_another_configuration() {
     let nodes = Deployment::default().start_all(&NODES[..4]).await;
     let first = join_with_short_timeout::<Sum>(&nodes[0]).await;
@@ -338,6 +343,7 @@ async fn signatures_are_invalid_under_another_configuration() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn nondeterministic_state_is_reported() {
     let nodes = Deployment::default().start_all(&NODES[..4]).await;
     let groups = join_all(nodes[..3].iter().map(join::<Shuffled>)).await;

@@ -40,6 +40,7 @@ async fn shard_count(cluster: &Cluster, node: &str) -> usize {
 
 /// `a` sorts before the voters and starts with them, so it could create logs of its own.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn unlisted_nodes_join_as_learners_and_host_entities() {
     let mut deployment = Deployment::default();
     let mut nodes = deployment.start_all(&["a", "n1", "n2", "n3"]).await;
@@ -85,6 +86,7 @@ async fn unlisted_nodes_join_as_learners_and_host_entities() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn one_voter_grows_to_three() {
     let mut deployment = Deployment::default();
     let alone = start(deployment.builder("n2").voters([("n2", "n2:7000")])).await;
@@ -109,6 +111,7 @@ async fn one_voter_grows_to_three() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn only_nodes_with_entities_and_weight_get_shards() {
     let mut deployment = Deployment::default();
     let mut nodes = deployment.start_all(&["n1", "n2"]).await;
@@ -123,6 +126,7 @@ async fn only_nodes_with_entities_and_weight_get_shards() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn lock_excludes_other_nodes() {
     let nodes = Deployment::default()
         .start_all(&["n1", "n2", "n3", "n4"])
@@ -169,6 +173,7 @@ impl TableOperation for Deposit {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn transactions_span_nodes_and_lost_coordinators_are_replaced() {
     // The last two names are too long for a coordinator, and differ only at the end.
     let long = ["1", "2"].map(|suffix| format!("shop.eu-central.example.internal-{suffix}"));
@@ -225,6 +230,7 @@ pub(crate) fn order(is_bank_up: bool) -> SagaDefinition<u32> {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn node_that_lost_its_replicas_rejoins_and_resumes_its_sagas() {
     let mut deployment = Deployment::default();
     let nodes = deployment.start_all(&VOTERS).await;

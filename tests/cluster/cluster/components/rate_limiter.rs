@@ -92,6 +92,7 @@ async fn assert_rate(pipeline: &Pipeline, expected: u32) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn one_node_uses_the_whole_limit_through_a_crash_a_restart_and_a_shutdown() {
     simulate(1, Config::per_second(LIMIT), async |sim, nodes| {
         let (cluster, busy) = &nodes[2];
@@ -113,6 +114,7 @@ fn one_node_uses_the_whole_limit_through_a_crash_a_restart_and_a_shutdown() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn partition_stays_within_the_limit_until_shares_are_reclaimed() {
     let config = Config::per_second(LIMIT).reclaim_after(ms(20_000));
     simulate(2, config, async |sim, nodes| {
@@ -138,6 +140,7 @@ fn partition_stays_within_the_limit_until_shares_are_reclaimed() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn min_nodes_keeps_the_limit_through_random_faults_and_a_long_partition() {
     let config = Config::per_second(LIMIT).min_nodes(3);
     simulate(
@@ -170,6 +173,7 @@ fn min_nodes_keeps_the_limit_through_random_faults_and_a_long_partition() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn limiter_on_some_members_is_independent_of_another_limiter() {
     simulate(4, Config::per_second(LIMIT), async |_, nodes| {
         let name = "a".repeat(30);
@@ -186,6 +190,7 @@ fn limiter_on_some_members_is_independent_of_another_limiter() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn node_that_leaves_but_keeps_running_admits_only_its_own_share() {
     simulate(5, Config::per_second(LIMIT), async |sim, nodes| {
         nodes[0].0.membership().leave().await.unwrap();

@@ -111,6 +111,7 @@ impl Serialize for Element {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn add_to_a_large_set_sends_writes_and_reads_a_tiny_part_of_it() {
     let config = ReplicatorConfig::durable().max_update_bytes(2 << 20);
     simulate::<OrSet<Element>>(1, config, async |sim| {
@@ -146,6 +147,7 @@ fn add_to_a_large_set_sends_writes_and_reads_a_tiny_part_of_it() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn minority_accepts_only_local_requests_and_merges_after_the_partition() {
     simulate::<PnCounter>(2, ReplicatorConfig::default(), async |sim| {
         let (n0, n1, n2) = tokio::join!(sim.node(0), sim.node(1), sim.node(2));
@@ -240,6 +242,7 @@ async fn start_with_learners(
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn only_the_side_with_most_voters_has_a_majority_after_restarts() {
     for voters in [
         "cluster.voters = {n1 = 'n1:7000', n2 = 'n2:7000', n3 = 'n3:7000'}",
@@ -280,6 +283,7 @@ fn only_the_side_with_most_voters_has_a_majority_after_restarts() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn node_that_lost_its_state_does_not_reuse_its_slot() {
     let config = ReplicatorConfig::default().prune_after(Duration::from_secs(20));
     simulate::<GCounter>(3, config, async |sim| {
@@ -303,6 +307,7 @@ fn node_that_lost_its_state_does_not_reuse_its_slot() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn absent_node_is_pruned_only_after_removal_and_can_still_return() {
     let config = ReplicatorConfig::default().prune_after(Duration::from_secs(5));
     simulate::<GCounter>(4, config, async |sim| {
@@ -328,6 +333,7 @@ fn absent_node_is_pruned_only_after_removal_and_can_still_return() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn value_larger_than_a_message_reaches_a_restarted_node() {
     simulate::<GSet<String>>(5, ReplicatorConfig::default(), async |sim| {
         for letter in ["a", "b", "c", "d", "e", "f"] {
@@ -391,6 +397,7 @@ async fn durable_values_survive_a_restart_and_refuse_another_type() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn nodes_with_other_types_or_limits_reject_the_data() {
     let config = ReplicatorConfig::default;
     let nodes = Deployment::default().start_all(&VOTERS).await;
@@ -437,6 +444,7 @@ async fn start_members() -> Vec<Cluster> {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn members_count_before_they_start_the_replicator() {
     let nodes = start_members().await;
     let config = ReplicatorConfig::default();
@@ -454,6 +462,7 @@ async fn members_count_before_they_start_the_replicator() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn graceful_leave_removes_a_node_unless_it_is_an_initial_node() {
     let nodes = start_members().await;
     let initial_nodes = ["n1", "n2"].map(|name| name.parse().unwrap());

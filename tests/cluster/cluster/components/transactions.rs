@@ -80,6 +80,7 @@ async fn prepare(coordinator: &Coordinator, wallet: &Wallet) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn transactions_of_a_lost_coordinator_are_finished() {
     for is_decided in [false, true] {
         simulate(async |sim, nodes| {
@@ -115,6 +116,7 @@ fn transactions_of_a_lost_coordinator_are_finished() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn lost_participant_blocks_only_its_own_part() {
     simulate(async |sim, nodes| {
         let north = Wallet::open(&nodes[0], "north").await;
@@ -139,6 +141,7 @@ fn lost_participant_blocks_only_its_own_part() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn participant_on_a_journal_starts_only_on_the_node_that_has_its_data() {
     let mut deployment = Deployment::default();
     let nodes = deployment.start_all(&VOTERS).await;
@@ -172,6 +175,7 @@ async fn shutdown_of_a_coordinator_aborts_a_transaction_that_cannot_finish() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn shutdown_under_load_leaves_no_transaction_prepared() {
     // The node with both participants or that with the coordinator stops, at varying times.
     for stopping in [3, 4] {

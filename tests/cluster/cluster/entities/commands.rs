@@ -447,6 +447,7 @@ async fn lose_owner_under_load(sim: &SimulatedCluster<Member>, fault: fn(usize) 
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn calls_in_flight_take_effect_once_when_their_owner_is_killed() {
     hosts(3, DurableConfig::default()).run(0..2, async |sim| {
         lose_owner_under_load(sim, Crash).await;
@@ -454,6 +455,7 @@ fn calls_in_flight_take_effect_once_when_their_owner_is_killed() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn calls_in_flight_take_effect_once_when_their_owner_leaves() {
     hosts(3, DurableConfig::default()).run(0..1, async |sim| {
         lose_owner_under_load(sim, Stop).await;
@@ -525,6 +527,7 @@ fn nothing_reveals_a_state_that_a_power_loss_can_undo() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn handler_runs_under_the_deadline_of_its_caller_on_any_node() {
     hosts(3, DurableConfig::default()).run(0..1, async |sim| {
         for node in 0..3 {
@@ -596,6 +599,7 @@ fn zero_setting_is_refused_and_leaves_the_name_free() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn subscriber_sees_each_event_once_across_passivation_and_a_kill() {
     let config = DurableConfig::default().passivate_after(ms(400));
     hosts(3, config).run(0..1, async |sim| {

@@ -336,6 +336,7 @@ fn compensation_that_calls_another_entity_fails() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn step_that_is_cancelled_while_its_entity_is_busy_is_compensated_only_if_it_took_effect() {
     for balance in [0, 100] {
         simulation(1, approved_transfer).run(0..1, async |sim| {
@@ -357,6 +358,7 @@ fn step_that_is_cancelled_while_its_entity_is_busy_is_compensated_only_if_it_too
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn late_attempt_of_a_step_has_no_effect_even_after_its_record_is_removed() {
     // The step is refused, compensated or done by the time that its first attempt arrives.
     for (balance, is_frozen, after) in [
@@ -409,6 +411,7 @@ fn step_that_is_given_up_before_it_arrives_has_no_effect() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn steps_run_once_after_a_wait_of_months() {
     simulation(1, approved_transfer).run(0..1, async |sim| {
         let app = sim.node(0).await;
@@ -517,6 +520,7 @@ fn reply_to_a_request_id_is_final_even_if_nothing_has_changed() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn late_attempt_of_a_call_has_no_effect_under_a_later_owner() {
     for timeout in [30 * SECOND, HOUR] {
         simulation(3, transfer).run(0..1, async |sim| {
@@ -683,6 +687,7 @@ fn projection(nodes: usize) -> Simulation<Projected> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn projection_into_entities_counts_once_across_a_rebuild_under_random_faults() {
     projection(3).run(0..3, async |sim| {
         let control = async |action| {
@@ -728,6 +733,7 @@ fn projection_into_entities_counts_once_across_a_rebuild_under_random_faults() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn wait_and_pause_of_a_projection_include_its_messages() {
     projection(1).run(0..1, async |sim| {
         let (accounts, totals, cluster) = &*sim.node(0).await;
@@ -764,6 +770,7 @@ fn wait_and_pause_of_a_projection_include_its_messages() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn pause_of_a_projection_includes_the_messages_of_an_earlier_release() {
     projection(1).run(0..1, async |sim| {
         let (accounts, totals, _) = &*sim.node(0).await;

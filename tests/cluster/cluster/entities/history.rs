@@ -19,6 +19,7 @@ use crate::shop::simulation;
 const MINUTE: Duration = Duration::from_secs(60);
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn all_events_stay_and_are_read_by_page_on_a_node_that_hosts_nothing() {
     let setup = async |cluster: Cluster| {
         let ledgers = match cluster.node().name() {
@@ -96,6 +97,7 @@ async fn list<E: DurableEntity<Key = u32>>(
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn keys_of_the_entities_that_have_a_state_are_listed_by_page() {
     let setup = async |cluster: Cluster| {
         let ledgers = cluster.durable::<Ledger>(|_| Ledger(String::new())).await;
@@ -251,6 +253,7 @@ fn retention() -> DurableConfig {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn retention_deletes_the_events_in_a_snapshot_after_its_time() {
     // The second number is more than one write deletes.
     for count in [20, 12_000] {

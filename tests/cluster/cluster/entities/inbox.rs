@@ -187,6 +187,7 @@ async fn write(world: &World, seed: u64, writer: u64) -> Vec<(u64, u64)> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn committed_rows_take_effect_once_and_in_order_under_random_faults() {
     // The recipients are often full.
     let config = |config: DurableConfig| config.max_backlog(60);
@@ -273,6 +274,7 @@ async fn park_and_retry(sim: &Sim, world: &World, len: u64) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn rows_of_a_full_recipient_wait_in_the_table_and_delay_no_other() {
     let config = |config: DurableConfig| config.max_attempts(1).max_backlog(2_000);
     simulate(1, config, async |sim, world| {
@@ -281,6 +283,7 @@ fn rows_of_a_full_recipient_wait_in_the_table_and_delay_no_other() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn one_recipient_cannot_fill_a_backlog_that_is_smaller_than_a_page() {
     let config = |config: DurableConfig| config.max_attempts(1).max_backlog(40);
     simulate(1, config, async |sim, world| {
@@ -289,6 +292,7 @@ fn one_recipient_cannot_fill_a_backlog_that_is_smaller_than_a_page() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn many_full_recipients_leave_room_for_the_others_and_then_catch_up_in_order() {
     let config = |config: DurableConfig| config.max_attempts(u32::MAX).max_backlog(400);
     simulate(1, config, async |sim, world| {
@@ -312,6 +316,7 @@ fn many_full_recipients_leave_room_for_the_others_and_then_catch_up_in_order() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn recipients_that_get_stuck_one_after_another_leave_room_for_the_others() {
     let config = |config: DurableConfig| config.max_attempts(u32::MAX).max_backlog(400);
     simulate(1, config, async |sim, world| {
@@ -330,6 +335,7 @@ fn recipients_that_get_stuck_one_after_another_leave_room_for_the_others() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn burst_to_a_fast_recipient_does_not_wait_for_the_older_rows_of_slow_ones() {
     let config = |config: DurableConfig| config.max_backlog(2_000);
     simulate(1, config, async |sim, world| {

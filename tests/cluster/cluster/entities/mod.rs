@@ -1,14 +1,17 @@
 //! Durable entities on a cluster.
 
 mod commands;
+#[cfg(feature = "long")]
 mod compatibility;
 mod delivery;
 mod exactly_once;
 mod history;
 mod inbox;
+#[cfg(feature = "long")]
 mod lease_lapses;
 mod projections;
 mod resharding;
+#[cfg(feature = "long")]
 mod retries;
 mod state_projections;
 mod subscriptions;

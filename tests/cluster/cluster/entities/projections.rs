@@ -288,6 +288,7 @@ async fn fail_and_recover(sim: &Sim, flaw: Flaw, reason: &str) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn failing_item_is_retried_and_reported_and_holds_up_only_its_shard() {
     for (flaw, reason) in [
         (Flaw::Error, "out of ink"),
@@ -402,6 +403,7 @@ fn events_that_exceed_a_page_are_all_projected_and_in_the_history() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn each_node_projects_its_own_entities_and_any_node_can_pause_them() {
     audited(3).run(0..1, async |sim| {
         // The shards must have stopped moving.
@@ -455,6 +457,7 @@ async fn follow_script(sim: &Sim, key: u32, count: u64) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn projection_misses_and_reorders_nothing_under_random_faults() {
     const KEYS: u32 = 8;
     const COMMANDS: u64 = 34;

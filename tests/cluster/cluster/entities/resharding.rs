@@ -420,6 +420,7 @@ async fn finish(service: Service, has_all_events: bool) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn work_continues_exactly_once_with_other_shard_counts() {
     for_seeds(1..3, |seed| {
         let world = World::default();

@@ -203,6 +203,7 @@ async fn assert_both_have(sim: &Sim, log: &Log, expected: &Values) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn read_models_end_equal_to_the_states_after_a_rebuild_under_random_faults() {
     simulate(3, DurableConfig::default(), BOTH, async |sim, log| {
         let rebuild = async {
@@ -259,6 +260,7 @@ fn new_projection_includes_unchanged_entities_and_wait_for_covers_them() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn revisions_never_fall_in_a_projection_that_is_behind() {
     for size in [1, 2_000, 16 << 20] {
         let config = DurableConfig::default().projection_buffer_size(size);
@@ -280,6 +282,7 @@ fn revisions_never_fall_in_a_projection_that_is_behind() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn feed_keeps_only_what_the_slowest_projection_lacks() {
     simulate(1, DurableConfig::default(), BOTH, async |sim, log| {
         sim.settle().await;
@@ -300,6 +303,7 @@ fn feed_keeps_only_what_the_slowest_projection_lacks() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn feed_does_not_grow_with_a_projection_of_either_mode() {
     for names in BOTH.chunks(1) {
         simulate(1, DurableConfig::default(), names, async |sim, _| {
@@ -315,6 +319,7 @@ fn feed_does_not_grow_with_a_projection_of_either_mode() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn busy_entity_is_projected_once_for_several_changes_and_a_quiet_one_at_once() {
     simulate(1, DurableConfig::default(), &[], async |sim, log| {
         let projection = log.projection(ms(0));

@@ -112,6 +112,7 @@ async fn stop_promptly<T: 'static>(sim: &SimulatedCluster<T>, node: usize) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn idle_subscriber_does_not_delay_a_stop_and_continues_on_the_next_owner() {
     auctions().run(0..2, async |sim| {
         let (home, vase) = vase(sim).await;
@@ -130,6 +131,7 @@ fn idle_subscriber_does_not_delay_a_stop_and_continues_on_the_next_owner() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn idle_subscriber_does_not_delay_the_stop_of_its_own_node() {
     auctions().run(0..1, async |sim| {
         let (home, vase) = vase(sim).await;
@@ -144,6 +146,7 @@ fn idle_subscriber_does_not_delay_the_stop_of_its_own_node() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn waits_for_a_projection_or_a_saga_do_not_delay_a_stop() {
     let setup = async |cluster: Cluster| -> (Auctions, Sagas<u32, ()>) {
         let auctions = host(&cluster, DurableConfig::default()).await;
@@ -185,6 +188,7 @@ fn waits_for_a_projection_or_a_saga_do_not_delay_a_stop() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn thousands_of_subscribers_displace_no_command() {
     auctions().run(0..1, async |sim| {
         let (home, vase) = vase(sim).await;
@@ -208,6 +212,7 @@ fn thousands_of_subscribers_displace_no_command() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn subscribers_at_different_positions_leave_room_in_the_mailbox() {
     let config = DurableConfig::default().mailbox_capacity(8);
     let setup = async move |cluster: Cluster| host(&cluster, config.clone()).await;
@@ -238,6 +243,7 @@ fn subscribers_at_different_positions_leave_room_in_the_mailbox() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn subscribers_of_many_entities_displace_no_command_during_a_stop() {
     let toml = "sharding = { shard_count = 3, buffer_size = 64 }";
     let small = auctions().configure(move |_, builder| builder.toml(toml));
@@ -274,6 +280,7 @@ fn subscribers_of_many_entities_displace_no_command_during_a_stop() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn subscriber_depends_neither_on_the_deadline_nor_on_the_progress_of_another() {
     auctions().run(0..1, async |sim| {
         let (_, vase) = vase(sim).await;
@@ -310,6 +317,7 @@ fn subscriber_depends_neither_on_the_deadline_nor_on_the_progress_of_another() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn first_state_includes_the_commands_that_have_replied() {
     auctions().run(0..1, async |sim| {
         let (home, vase) = vase(sim).await;

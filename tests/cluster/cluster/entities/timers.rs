@@ -145,6 +145,7 @@ fn failing_tick_is_retried_with_backoff_and_shows_in_the_metrics() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn slow_entities_do_not_delay_the_timer_of_another() {
     one_node().run(0..1, async |sim| {
         let alarms = sim.node(0).await;

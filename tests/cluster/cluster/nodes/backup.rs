@@ -34,6 +34,7 @@ async fn restore(bytes: &[u8], dir: &Path, id: u8) -> Result<Recovery, String> {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn both_stores_are_restored_for_another_node_and_mistakes_are_refused() {
     let dir = TempDir::new().unwrap();
     let old = dir.path().join("old");
@@ -97,6 +98,7 @@ async fn both_stores_are_restored_for_another_node_and_mistakes_are_refused() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn node_with_another_cluster_id_is_kept_out() {
     let mut deployment = Deployment::default();
     let nodes = deployment.start_all(&VOTERS).await;
@@ -110,6 +112,7 @@ async fn node_with_another_cluster_id_is_kept_out() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn empty_nodes_do_not_form_a_recovered_cluster() {
     let mut deployment = Deployment::default();
     let nodes = join_all(VOTERS.map(|name| start(deployment.builder(name).cluster_id(1)))).await;

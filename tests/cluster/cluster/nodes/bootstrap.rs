@@ -194,6 +194,7 @@ async fn voters(log: &ReplicatedLog<KeyValue>) -> Vec<String> {
 const SEVEN: [usize; 7] = [0, 1, 2, 3, 4, 5, 6];
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn seven_nodes_with_partial_views_form_one_cluster_under_random_faults() {
     for_seeds(0..1, |seed| {
         run_cluster(seed, async |network| {
@@ -235,6 +236,7 @@ fn seven_nodes_with_partial_views_form_one_cluster_under_random_faults() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn neither_side_of_a_partition_starts_and_the_lowest_names_vote() {
     run_cluster(1, async |network| {
         let hosts = Hosts::new(network);
@@ -249,6 +251,7 @@ fn neither_side_of_a_partition_starts_and_the_lowest_names_vote() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn named_voters_keep_groups_that_never_meet_from_both_starting() {
     run_cluster(2, async |network| {
         let hosts = Hosts::new(network);
@@ -290,6 +293,7 @@ fn readiness_reports_missing_nodes_and_differing_settings() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn nodes_without_data_join_the_cluster_and_never_replace_it() {
     run_cluster(4, async |network| {
         let hosts = Hosts::new(network);
@@ -338,6 +342,7 @@ fn nodes_without_data_join_the_cluster_and_never_replace_it() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn the_smaller_of_two_clusters_stops_when_they_meet() {
     run_cluster(8, async |network| {
         let hosts = Hosts::new(network);
@@ -362,6 +367,7 @@ fn the_smaller_of_two_clusters_stops_when_they_meet() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn a_cluster_that_formed_while_another_was_stopped_does_not_run_beside_it() {
     run_cluster(9, async |network| {
         let hosts = Hosts::new(network);
@@ -388,6 +394,7 @@ fn a_cluster_that_formed_while_another_was_stopped_does_not_run_beside_it() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn voters_are_found_after_all_addresses_change() {
     run_cluster(5, async |network| {
         let hosts = Hosts::new(network);
@@ -422,6 +429,7 @@ fn voters_are_found_after_all_addresses_change() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn voters_come_from_the_logs_and_not_from_the_settings() {
     run_cluster(6, async |network| {
         let hosts = Hosts::new(network);
@@ -444,6 +452,7 @@ fn voters_come_from_the_logs_and_not_from_the_settings() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn a_learner_joins_although_it_does_not_know_the_leader() {
     run_cluster(7, async |network| {
         let hosts = Hosts::new(network);
@@ -462,6 +471,7 @@ fn a_learner_joins_although_it_does_not_know_the_leader() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn voter_changes_through_the_admin_api_survive_the_loss_of_a_disk() {
     let network = MemoryNetwork::default();
     let all = [0, 1, 2, 3];

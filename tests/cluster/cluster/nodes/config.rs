@@ -352,6 +352,7 @@ async fn insecure_allows_a_public_listener() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn nodes_connect_over_tcp_with_certificates_from_files() {
     let dir = TempDir::new().unwrap();
     let ca = TestCa::new().unwrap();
@@ -420,6 +421,7 @@ async fn errors_found_at_the_start_name_the_source_that_set_the_key_last() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn lone_node_opens_a_port_only_if_it_has_an_address() {
     for (toml, has_port) in [("", false), ("node.listen = '127.0.0.1:0'", true)] {
         let cluster = start(builder().toml(toml)).await;

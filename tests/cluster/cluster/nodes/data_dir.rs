@@ -37,6 +37,7 @@ async fn only_a_new_data_directory_is_made_private() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn default_node_keeps_its_data_and_refuses_other_owners() {
     let dir = TempDir::new().unwrap();
     let data = dir.path().join("new/data");

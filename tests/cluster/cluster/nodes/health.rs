@@ -22,6 +22,7 @@ const SLOW_RAFT: &str = r#"
 "#;
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn first_start_is_healthy_but_not_ready_until_all_voters_run() {
     let mut deployment = Deployment::default();
     let mut nodes = deployment.start_all(&["n1", "n2"]).await;
@@ -67,6 +68,7 @@ async fn first_start_is_healthy_but_not_ready_until_all_voters_run() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn readiness_follows_the_quorum() {
     let mut deployment = Deployment::default();
     let nodes = deployment.start_all(&VOTERS).await;
@@ -103,6 +105,7 @@ async fn start_slow_voters(deployment: &mut Deployment) -> Vec<Cluster> {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn replaced_voter_is_not_ready_until_it_votes() {
     let mut deployment = Deployment::default();
     let nodes = start_slow_voters(&mut deployment).await;
@@ -133,6 +136,7 @@ async fn replaced_voter_is_not_ready_until_it_votes() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn read_that_times_out_is_reported_as_safe_to_retry() {
     let mut deployment = Deployment::default();
     let nodes = start_slow_voters(&mut deployment).await;
@@ -167,6 +171,7 @@ async fn node_is_not_ready_while_no_node_hosts_its_entities() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn draining_node_is_healthy_but_not_ready() {
     let nodes = Deployment::default().start_all(&VOTERS).await;
     wait_until_ready(&nodes).await;

@@ -4,11 +4,14 @@ mod backup;
 mod bootstrap;
 mod config;
 mod data_dir;
+#[cfg(feature = "long")]
 mod growth;
 mod health;
+#[cfg(feature = "long")]
 mod idle;
 mod metrics;
 mod recovery;
+#[cfg(feature = "long")]
 mod scaling;
 mod seeds;
 mod spiffe;

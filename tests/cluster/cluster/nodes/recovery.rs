@@ -160,6 +160,7 @@ async fn leader(sim: &SimulatedCluster<Member>) -> (usize, Rc<Member>) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn backup_of_a_lagging_follower_has_every_acknowledged_write() {
     let nodes = simulation(3, Member::start);
     nodes.run(0..1, async |sim| {
@@ -195,6 +196,7 @@ fn backup_of_a_lagging_follower_has_every_acknowledged_write() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn stalled_destination_delays_neither_writes_nor_heartbeats() {
     let nodes = simulation(3, Member::start);
     nodes.run(0..1, async |sim| {

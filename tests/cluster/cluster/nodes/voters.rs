@@ -77,6 +77,7 @@ fn idle_voters(node: usize, builder: ClusterBuilder) -> ClusterBuilder {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn other_nodes_run_entities_sagas_and_projections_without_storing_them() {
     let setup = async |cluster: Cluster| {
         let counters = counters(&cluster).await;
@@ -126,6 +127,7 @@ fn other_nodes_run_entities_sagas_and_projections_without_storing_them() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn other_nodes_keep_writing_while_the_leader_is_lost() {
     let nodes = simulation(5, async |cluster| counters(&cluster).await);
     nodes.configure(idle_voters).run(0..1, async |sim| {
@@ -200,6 +202,7 @@ async fn saga_records_larger_than_a_message_are_read_through_a_voter() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn voters_that_lose_their_disks_in_turn_copy_the_entities_before_they_are_ready() {
     let mut deployment = Deployment::default();
     let mut nodes = deployment.start_all(&["n1", "n2", "n3", "n4"]).await;
@@ -219,6 +222,7 @@ async fn voters_that_lose_their_disks_in_turn_copy_the_entities_before_they_are_
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn data_logs_follow_promotion_demotion_and_a_second_promotion() {
     let network = MemoryNetwork::default();
     let dir = TempDir::new().unwrap();

@@ -92,6 +92,7 @@ async fn start(sim: &Sim, ids: impl IntoIterator<Item = impl ToString>) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn each_change_of_the_steps_is_reported_and_works_with_the_previous_version() {
     let undone = &Undone::default();
     simulation(1, release(&[FIRST], undone)).run(0..1, async |sim| {
@@ -131,6 +132,7 @@ fn each_change_of_the_steps_is_reported_and_works_with_the_previous_version() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn signal_for_a_suspended_saga_beats_its_timeout_after_a_late_rollback() {
     let undone = &Undone::default();
     simulation(1, release(&[FIRST], undone)).run(0..1, async |sim| {

@@ -262,6 +262,7 @@ fn a_crash_between_the_parts_of_a_snapshot_leaves_no_mixture() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn a_long_replay_outlasts_its_callers_and_the_passivation() {
     /// Hosts `E` on the node that reads the store over the network.
     async fn on_learner<E: DurableEntity + Default>(

@@ -191,6 +191,7 @@ fn from_first(state: Stored<'_>) -> Result<State, CodecError> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn changed_state_needs_a_higher_version() {
     let with_retention: Setup = |cluster| {
         let config = DurableConfig::default().event_retention(Duration::from_secs(60));
@@ -244,6 +245,7 @@ fn changed_state_needs_a_higher_version() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn changed_events_are_checked_in_both_directions() {
     check(
         &[host::<Cart>],
@@ -340,6 +342,7 @@ fn upgrade([old, new]: [Setup; 2], edit: fn(&str) -> String) -> Result<String, S
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn apply_is_checked_for_which_of_two_values_it_uses() {
     let rows = [
         ("text", titles!(Sold<String>, Sold)),
@@ -398,6 +401,7 @@ macro_rules! raised {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn raised_version_is_compared_with_what_the_recorded_migration_reads() {
     type Nested<T> = Option<(BTreeMap<String, Sold<T>>, Vec<u8>, IpAddr, f32, Duration)>;
 
@@ -472,6 +476,7 @@ seat! { Working, "seats", String,
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn handlers_and_types_keep_their_stored_names_or_are_retired() {
     const EXPIRE: Retired = Retired::Handler {
         entity_type: "seats",
@@ -540,6 +545,7 @@ fn orders(cluster: Cluster, versions: &[&str]) -> Started {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn changed_steps_need_both_definitions_in_both_releases() {
     let gone: &[&str] = &[
         "sagas orders",

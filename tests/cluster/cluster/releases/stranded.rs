@@ -123,6 +123,7 @@ async fn assert_work_is_done_once(sim: &Sim) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn renamed_methods_stop_the_deployment_until_they_are_marked() {
     simulation(3, first::setup).run(0..1, async |sim| {
         fill(sim).await.unwrap();
@@ -177,6 +178,7 @@ fn work_that_is_due_under_a_refused_release_waits_for_the_rollback() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn marked_renames_survive_faults_and_rollbacks() {
     let simulation = simulation(3, marked::setup).next_release(first::setup);
     simulation.run(0..1, async |sim| {
@@ -191,6 +193,7 @@ fn marked_renames_survive_faults_and_rollbacks() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn renamed_or_dropped_types_and_sagas_are_reported_until_they_are_retired() {
     const CARTS: &str = "2 entities, 4 outcomes, 2 tasks, 2 timers of \"carts\"";
     const SAGAS: &str = "2 unfinished sagas of \"orders\"";
@@ -240,6 +243,7 @@ fn renamed_or_dropped_types_and_sagas_are_reported_until_they_are_retired() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn work_that_old_nodes_add_during_a_deployment_stays_with_them_and_stops_it() {
     simulation(3, first::setup)
         .next_release(renamed_methods::setup)
@@ -269,6 +273,7 @@ fn work_that_old_nodes_add_during_a_deployment_stays_with_them_and_stops_it() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn nodes_with_some_of_the_types_restart_in_any_order_and_hand_them_over() {
     async fn only_on(host: &str, cluster: Cluster) -> ActorResult {
         match cluster.node().name() == host {
@@ -299,6 +304,7 @@ fn nodes_with_some_of_the_types_restart_in_any_order_and_hand_them_over() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn node_with_a_new_name_must_have_the_types_of_the_one_that_it_replaces() {
     // The catalog has no record of a node that has never started a type.
     let setup = async |cluster: Cluster| match cluster.node().name() {
@@ -322,6 +328,7 @@ async fn drop_the_carts(sim: &Sim) {
 
 #[test]
 #[should_panic(expected = "is not ready:\n  this release would strand 1 entity, 1 timer")]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn simulation_explains_a_deployment_that_stops() {
     simulation(1, first::setup)
         .settle_timeout(10 * SECOND)
@@ -329,6 +336,7 @@ fn simulation_explains_a_deployment_that_stops() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn operator_can_override_the_check() {
     simulation(3, first::setup)
         .configure(|_, builder| builder.toml("health.allow_stranded = true"))

@@ -82,6 +82,7 @@ fn trip(agency: &ExternalService<Agency>) -> SagaDefinition<usize> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn trips_are_booked_atomically_under_random_faults() {
     let agency = ExternalService::new("agency");
     let client = agency.clone();
@@ -115,6 +116,7 @@ fn trips_are_booked_atomically_under_random_faults() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn each_node_runs_its_steps_and_an_id_is_kept_for_its_retention() {
     let mut deployment = Deployment::default();
     let mut start = |name| start_in(deployment.system(), deployment.builder(name));

@@ -68,6 +68,7 @@ async fn start_alone(deployment: &mut Deployment) -> Cluster {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn every_order_runs_once_under_random_faults() {
     let moved = Cell::new(0);
     let services = || Services {
@@ -124,6 +125,7 @@ fn every_order_runs_once_under_random_faults() {
 /// A simulated write takes 1 ms to become durable and 1 ms to be acknowledged, so a crash in each
 /// millisecond falls before and after each write.
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn order_survives_a_crash_at_any_write() {
     let services = Services::default();
     let shared = services.clone();
@@ -165,6 +167,7 @@ fn order_survives_a_crash_at_any_write() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn sagas_leave_a_node_that_is_paused_killed_or_stopped() {
     simulate(5, 1, Services::default, async |sim, services| {
         services.set_failing(&["ship"]);
@@ -245,6 +248,7 @@ async fn attempt_does_not_start_after_the_lease_has_expired() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn confirmed_requests_survive_the_loss_of_all_processes() {
     simulate(3, 2, Services::default, async |sim, services| {
         let power_cycle = async || {
@@ -275,6 +279,7 @@ fn confirmed_requests_survive_the_loss_of_all_processes() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn any_node_inspects_cancels_and_resumes_a_saga() {
     let nodes = Deployment::default().start_all(&VOTERS).await;
     let services = Services::default();
@@ -371,6 +376,7 @@ async fn older_release_suspends_the_sagas_that_it_cannot_resume() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn writes_are_batched_and_other_sagas_do_not_evict_an_id() {
     let node = start_alone(&mut Deployment::default()).await;
     let services = Services::default();
@@ -397,6 +403,7 @@ async fn writes_are_batched_and_other_sagas_do_not_evict_an_id() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn finished_sagas_are_retained_and_expire_after_a_takeover() {
     let services = || Services {
         retention: Some(40 * SECOND),
@@ -481,6 +488,7 @@ async fn large_results_take_several_commits_and_larger_values_are_refused() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn recovered_cluster_has_higher_epochs_and_new_keys() {
     let mut deployment = Deployment::default();
     let services = Services::default();

@@ -105,6 +105,7 @@ async fn waiting(sim: &SimulatedCluster<Orders>, node: usize) -> (usize, u64) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn sender_of_a_signal_learns_what_has_become_of_it() {
     simulate(3, (SagaConfig::default(), DAY), async |sim, calls| {
         let orders = sim.node(0).await;
@@ -160,6 +161,7 @@ fn sender_of_a_signal_learns_what_has_become_of_it() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn signal_or_its_timeout_wins_under_random_faults() {
     simulate(
         4,
@@ -199,6 +201,7 @@ fn signal_or_its_timeout_wins_under_random_faults() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn waiting_sagas_leave_memory_and_wake_up_within_the_limit() {
     let config = SagaConfig::default().max_running(16);
     simulate(1, (config, DAY), async |sim, calls| {
@@ -319,6 +322,7 @@ fn saga_sleeps_continues_without_an_optional_signal_and_has_settings_per_step() 
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn saga_that_wakes_without_its_definition_is_suspended_until_that_returns() {
     let calls = Calls::default();
     let timeout = 20 * SECOND;

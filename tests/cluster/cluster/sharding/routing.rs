@@ -183,6 +183,7 @@ async fn shut_down(sim: &SimulatedCluster<Member>, node: usize) -> Duration {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn actors_that_ask_each_other_keep_working_during_a_handoff() {
     // With few shards, most asks are within a moving shard or between two of them.
     for shards in [3, 6, 64] {
@@ -208,6 +209,7 @@ fn actors_that_ask_each_other_keep_working_during_a_handoff() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn backlog_moves_with_its_actor_and_a_slow_handler_delays_no_other() {
     workers(3, 3, |options| options).run(0..2, async |sim| {
         let client = settled(sim).await;
@@ -242,6 +244,7 @@ fn backlog_moves_with_its_actor_and_a_slow_handler_delays_no_other() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn ask_that_is_forwarded_gets_its_reply_before_the_old_owner_stops() {
     let lanes: Options = |options| options.mailbox(|mailbox| mailbox.priority(2, |_| 0));
     let fifo: Options = |options| options;
@@ -265,6 +268,7 @@ fn ask_that_is_forwarded_gets_its_reply_before_the_old_owner_stops() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn order_is_kept_while_backlogs_move_again_and_again_under_random_faults() {
     workers(5, 8, |options| {
         options.mailbox(|mailbox| mailbox.capacity(4))
@@ -311,6 +315,7 @@ fn order_is_kept_while_backlogs_move_again_and_again_under_random_faults() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn type_runs_only_on_the_nodes_that_host_it() {
     let ledger = Arc::<Mutex<Ledger>>::default();
     simulation(
@@ -334,6 +339,7 @@ fn type_runs_only_on_the_nodes_that_host_it() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn handler_runs_under_the_deadline_of_its_caller_on_any_node() {
     workers(3, 8, |options| options).run(0..1, async |sim| {
         let client = settled(sim).await;
@@ -358,6 +364,7 @@ fn handler_runs_under_the_deadline_of_its_caller_on_any_node() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn options_apply_and_references_outlive_their_actor() {
     let options: Options = |options| options.passivate_after(ms(1_000)).max_active(10);
     workers(3, 8, options).run(0..1, async |sim| {
@@ -432,6 +439,7 @@ fn flooded_actor_applies_backpressure_and_leaves_room_for_the_others() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn queued_messages_outlive_a_lapse_of_the_lease() {
     workers(3, 3, |options| options).run(0..1, async |sim| {
         let client = settled(sim).await;
@@ -462,6 +470,7 @@ fn queued_messages_outlive_a_lapse_of_the_lease() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn overlapping_slow_handlers_do_not_delay_a_fast_actor() {
     workers(3, 3, |options| options).run(0..1, async |sim| {
         let client = settled(sim).await;
@@ -539,6 +548,7 @@ impl TryFrom<MeterMsg> for old::MeterMsg {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn releases_with_different_message_versions_share_a_type() {
     let setup = async |cluster: Cluster| {
         if cluster.node().name() != "n0" {
@@ -573,6 +583,7 @@ fn releases_with_different_message_versions_share_a_type() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn nodes_that_stop_together_do_not_wait_for_each_other() {
     workers(3, 16, |options| options).run(0..3, async |sim| {
         settled(sim).await;
@@ -597,6 +608,7 @@ fn nodes_that_stop_together_do_not_wait_for_each_other() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn reference_in_a_message_outlives_the_node_that_sent_it() {
     workers(3, 12, |spawn| spawn).run(0..1, async |sim| {
         let client = settled(sim).await;

@@ -11,6 +11,7 @@ use greenroom::ShutdownError;
 use greenroom::prelude::*;
 use greenroom::testkit::{self, for_seeds};
 use greenroom_sim::Coverage;
+use greenroom_support::effort;
 use tokio::time::Instant;
 
 use self::member::{Msg, spawn_top_level};
@@ -21,21 +22,23 @@ use crate::support::{ms, secs, sleep};
 fn shutdown_finishes_or_reports_all_accepted_work_under_random_faults() {
     let mut coverage = Coverage::default();
     let mut seeds = 0;
-    for_seeds(0..200, |seed| {
+    for_seeds(effort::seeds(0..200), |seed| {
         coverage += testkit::run(seed, async |_| run(seed).await);
         seeds += 1;
     });
 
-    coverage.require([
-        ("clean shutdown", seeds / 4),
-        ("clean shutdown after a fault", seeds / 50),
-        ("shutdown with an error", seeds / 4),
-        ("dropped message", seeds / 20),
-        ("failed message", seeds / 20),
-        ("cancelled task", seeds / 20),
-        ("failed hook", seeds / 20),
-        ("timeout", seeds / 100),
-    ]);
+    if effort::IS_FULL {
+        coverage.require([
+            ("clean shutdown", seeds / 4),
+            ("clean shutdown after a fault", seeds / 50),
+            ("shutdown with an error", seeds / 4),
+            ("dropped message", seeds / 20),
+            ("failed message", seeds / 20),
+            ("cancelled task", seeds / 20),
+            ("failed hook", seeds / 20),
+            ("timeout", seeds / 100),
+        ]);
+    }
 }
 
 async fn run(seed: u64) -> Coverage {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use greenroom::testkit::{self, for_seeds};
 use greenroom_sim::Coverage;
+use greenroom_support::effort;
 use parking_lot::Mutex;
 
 use self::member::{Msg, World, spawn_root};
@@ -20,19 +21,21 @@ const BURSTS: usize = 4;
 #[test]
 fn every_actor_recovers_or_escalates_under_random_failures() {
     let mut coverage = Coverage::default();
-    for_seeds(0..100, |seed| coverage += run(seed));
+    for_seeds(effort::seeds(0..100), |seed| coverage += run(seed));
 
-    coverage.require([
-        ("restart", 1),
-        ("resume", 1),
-        ("stop", 1),
-        ("escalation", 1),
-        ("widened group restart", 1),
-        ("interrupted first start", 1),
-        ("watch canceled by a restart", 1),
-        ("watch canceled by a group restart", 1),
-        ("termination reported to a later instance", 1),
-    ]);
+    if effort::IS_FULL {
+        coverage.require([
+            ("restart", 1),
+            ("resume", 1),
+            ("stop", 1),
+            ("escalation", 1),
+            ("widened group restart", 1),
+            ("interrupted first start", 1),
+            ("watch canceled by a restart", 1),
+            ("watch canceled by a group restart", 1),
+            ("termination reported to a later instance", 1),
+        ]);
+    }
 }
 
 fn run(seed: u64) -> Coverage {

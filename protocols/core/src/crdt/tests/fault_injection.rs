@@ -8,6 +8,7 @@ use greenroom_sim::{
     Boot, Coverage, Effect, Fault, FaultMix, Link, Node, NodeId, Received, Schedule, World,
     for_schedules,
 };
+use greenroom_support::effort;
 use serde::{Deserialize, Serialize};
 
 use super::super::replicator::{
@@ -390,7 +391,7 @@ fn replicas_converge_to_the_model_under_random_faults() {
         .with(3, |sampler| Fault::Clog(sampler.node(), sampler.node()))
         .with(2, |sampler| Fault::SlowDisk(sampler.node(), ms(60)));
 
-    let coverage = for_schedules(0..150, &mix, run_with_faults);
+    let coverage = for_schedules(effort::seeds(0..150), &mix, run_with_faults);
     let runs = coverage["run"];
     if runs >= 100 {
         coverage.require([

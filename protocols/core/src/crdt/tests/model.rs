@@ -8,6 +8,7 @@ use std::fmt::Debug;
 
 use greenroom_machine::SeededRng;
 use greenroom_sim::for_seeds;
+use greenroom_support::effort;
 
 use super::*;
 
@@ -53,7 +54,7 @@ fn check_histories<T: Crdt + PartialEq + Debug>(
     update: impl Fn(&mut SeededRng) -> Update<T::Op>,
     check: impl Fn(&T, Vec<Path>),
 ) {
-    for_seeds(0..60, |seed| {
+    for_seeds(effort::seeds(0..60), |seed| {
         let mut rng = SeededRng::new(seed);
         let mut replicas: [(T, BTreeSet<usize>); 3] = Default::default();
         let mut events = Vec::<Event<T>>::new();

@@ -1,5 +1,7 @@
 //! Convergence and failure detection in simulated clusters.
 
+use greenroom_support::effort;
+
 use super::*;
 
 #[test]
@@ -21,7 +23,7 @@ fn cluster_converges_and_detects_an_unreachable_node() {
 
 #[test]
 fn healed_partition_merges_and_only_the_minority_rejoins() {
-    for_seeds(0..6, |seed| {
+    for_seeds(effort::seeds(0..6), |seed| {
         let mut cluster = Cluster::new(seed, 12, 0.0);
         let before = cluster.view(0);
         cluster.partition_for(&[0, 1, 2, 3], secs(120));
@@ -48,7 +50,7 @@ fn healed_partition_merges_and_only_the_minority_rejoins() {
 #[test]
 fn packet_loss_alone_marks_no_member_down() {
     let mut suspected = 0;
-    for_seeds(0..4, |seed| {
+    for_seeds(effort::seeds(0..4), |seed| {
         let mut cluster = Cluster::new(seed, 12, 0.1);
         for (_, _, event) in cluster.run(secs(400)) {
             match event {
@@ -58,7 +60,10 @@ fn packet_loss_alone_marks_no_member_down() {
             }
         }
     });
-    assert!(suspected > 0, "expected packet loss to cause suspicions");
+
+    if effort::IS_FULL {
+        assert!(suspected > 0, "expected packet loss to cause suspicions");
+    }
 }
 
 #[test]

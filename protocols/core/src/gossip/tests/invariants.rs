@@ -2,8 +2,13 @@
 //! returns after it was declared down.
 
 use greenroom_sim::{Coverage, Fault, FaultMix, for_schedules};
+use greenroom_support::effort;
 
 use super::*;
+
+const fn max_cluster_size() -> usize {
+    effort::cases(1_000) as usize
+}
 
 #[test]
 fn crash_detection_time_is_logarithmic_in_cluster_size() {
@@ -17,7 +22,11 @@ fn crash_detection_time_is_logarithmic_in_cluster_size() {
         (300, 1, 16),
         (1_000, 1, 18),
     ] {
-        for_seeds(0..seeds, |seed| {
+        if count > max_cluster_size() {
+            break;
+        }
+
+        for_seeds(effort::seeds(0..seeds), |seed| {
             let mut cluster = Cluster::converged(seed, count, 0.05, GossipConfig::default());
             cluster.crash(1);
             let rest: Vec<_> = (0..count).filter(|node| *node != 1).collect();
@@ -36,6 +45,10 @@ fn crash_detection_time_is_logarithmic_in_cluster_size() {
 #[test]
 fn per_node_bandwidth_is_independent_of_cluster_size() {
     for count in [10, 100, 1_000] {
+        if count > max_cluster_size() {
+            break;
+        }
+
         let mut cluster = Cluster::converged(1, count, 0.0, GossipConfig::default());
         cluster.run(secs(5));
         let before = cluster.mean_bytes_sent();
@@ -140,6 +153,10 @@ fn membership_converges_under_random_faults() {
 #[test]
 fn thousand_node_cluster_converges_after_faults() {
     run_with_faults(100, 1).require([("partition", 1)]);
+    if !effort::IS_FULL {
+        return;
+    }
+
     let coverage = run_with_faults(1_000, 1);
     coverage.require([("bridge", 1), ("clog", 1), ("crash", 1), ("pause", 1)]);
 }

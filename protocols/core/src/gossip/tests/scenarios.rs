@@ -1,6 +1,7 @@
 //! Regression scenarios from bugs reported in other gossip implementations.
 
 use greenroom_sim::Fault;
+use greenroom_support::effort;
 
 use super::cluster::link;
 use super::*;
@@ -34,7 +35,7 @@ fn fully_isolated_nodes_reconnect_after_healing() {
 /// caio/foca#25: nodes that had declared each other down notified each other in an endless loop.
 #[test]
 fn mutually_down_partitions_do_not_flood_the_network() {
-    for_seeds(0..2, |seed| {
+    for_seeds(effort::seeds(0..2), |seed| {
         let mut cluster = Cluster::converged(seed, 30, 0.0, GossipConfig::default());
         let half = node_indexes(15);
         cluster.partition_for(&half, LONG_PARTITION);
@@ -103,7 +104,7 @@ fn expired_tombstones_do_not_resurrect_members() {
 /// flapped for minutes.
 #[test]
 fn degraded_nodes_do_not_bring_healthy_ones_down() {
-    for_seeds(0..2, |seed| {
+    for_seeds(effort::seeds(0..2), |seed| {
         let mut cluster = Cluster::converged(seed, 30, 0.0, GossipConfig::default());
         for (degraded, other) in
             (0..3).flat_map(|degraded| (3..30).map(move |other| (degraded, other)))
@@ -144,7 +145,7 @@ fn degraded_nodes_do_not_bring_healthy_ones_down() {
 /// too.
 #[test]
 fn briefly_isolated_node_is_not_marked_down() {
-    for_seeds(0..5, |seed| {
+    for_seeds(effort::seeds(0..5), |seed| {
         let mut cluster = Cluster::converged(seed, 20, 0.0, GossipConfig::default());
         for node in 0..5 {
             cluster.partition_for(&[node], secs(3));
@@ -162,7 +163,7 @@ fn briefly_isolated_node_is_not_marked_down() {
 /// down.
 #[test]
 fn rack_partition_rarely_makes_majority_nodes_rejoin() {
-    for_seeds(0..6, |seed| {
+    for_seeds(effort::seeds(0..6), |seed| {
         let mut cluster = Cluster::converged(seed, 30, 0.0, GossipConfig::default());
         let rack = node_indexes(8);
         cluster.partition_for(&rack, secs(10 + seed % 6 * 4));

@@ -4,6 +4,7 @@ use greenroom_sim::{
     Boot, Coverage, Effect, Fault, FaultMix, FaultSampler, Link, Node, NodeId, Received, Schedule,
     World, for_schedules,
 };
+use greenroom_support::effort;
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 
@@ -259,14 +260,17 @@ fn lost_disks_do_not_change_the_value_under_random_faults() {
         .with(8, |sampler| Fault::Clog(sampler.node(), sampler.node()))
         .with(6, |sampler| Fault::Partition(sampler.partition_side()));
 
-    let coverage = for_schedules(0..1_000, &mix, run_with_faults);
-    // `GREENROOM_SEEDS` overrides the number of seeds.
-    let runs = coverage["run"];
-    coverage.require([
-        ("wipe", runs),
-        ("partition", runs),
-        ("acceptors from changed voters", runs / 50),
-        ("lost acceptor", runs / 10),
-        ("lost majority", runs / 50),
-    ]);
+    let coverage = for_schedules(effort::seeds(0..1_000), &mix, run_with_faults);
+
+    if effort::IS_FULL {
+        // `GREENROOM_SEEDS` overrides the number of seeds.
+        let runs = coverage["run"];
+        coverage.require([
+            ("wipe", runs),
+            ("partition", runs),
+            ("acceptors from changed voters", runs / 50),
+            ("lost acceptor", runs / 10),
+            ("lost majority", runs / 50),
+        ]);
+    }
 }

@@ -1,6 +1,7 @@
 //! Safety and liveness of Paxos under random faults.
 
 use greenroom_sim::{Coverage, Fault, FaultMix, Link, NodeId, Schedule, for_schedules, for_seeds};
+use greenroom_support::effort;
 
 use super::cluster::Cluster;
 use super::*;
@@ -33,13 +34,15 @@ fn one_value_is_chosen_under_random_faults() {
             .with(6, |sampler| Fault::Crash(sampler.node()))
             .with(6, |sampler| Fault::TornWrite(sampler.node()))
             .with(3, |sampler| Fault::Partition(sampler.partition_side()));
-        let coverage = for_schedules(0..seeds, &mix, |seed, faults| {
+        let coverage = for_schedules(effort::seeds(0..seeds), &mix, |seed, faults| {
             run_with_faults(seed, faults, nodes)
         });
 
-        // `GREENROOM_SEEDS` overrides `seeds`.
-        let runs = coverage["run"];
-        coverage.require([("crash", 4 * runs), ("partition", runs / 2)]);
+        if effort::IS_FULL {
+            // `GREENROOM_SEEDS` overrides `seeds`.
+            let runs = coverage["run"];
+            coverage.require([("crash", 4 * runs), ("partition", runs / 2)]);
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use greenroom_sim::{Coverage, Fault, FaultMix, Link, NodeId, Schedule, World, for_schedules};
+use greenroom_support::effort;
 
 use super::adversary::Attack;
 use super::checker::Checker;
@@ -144,26 +145,29 @@ fn f_byzantine_replicas_are_tolerated_under_random_faults() {
         .with(1, |sampler| Fault::OneWay(sampler.partition_side()))
         .with(1, |sampler| Fault::ClockJump(sampler.node(), ms(200)));
 
-    let coverage = for_schedules(0..200, &mix, run_with_faults);
-    // `GREENROOM_SEEDS` overrides the number of seeds.
-    let runs = coverage["run"];
-    coverage.require([
-        ("crash", runs),
-        ("partition", runs / 2),
-        ("equivocating", runs / 6),
-        ("silent", runs / 6),
-        ("replaying", runs / 6),
-        ("new view", runs),
-        ("null request", runs / 20),
-        ("fetched request", runs / 200),
-        ("stable checkpoint", 3 * runs),
-        ("state transfer", runs / 20),
-        ("the primary has equivocated", runs / 200),
-        ("the pre-prepare contradicts the new view", runs / 200),
-        ("the signature is invalid", runs / 5),
-        ("the signers are not a quorum", runs / 5),
-        ("the chunk does not match the stable checkpoint", runs / 200),
-    ]);
+    let coverage = for_schedules(effort::seeds(0..200), &mix, run_with_faults);
+
+    if effort::IS_FULL {
+        // `GREENROOM_SEEDS` overrides the number of seeds.
+        let runs = coverage["run"];
+        coverage.require([
+            ("crash", runs),
+            ("partition", runs / 2),
+            ("equivocating", runs / 6),
+            ("silent", runs / 6),
+            ("replaying", runs / 6),
+            ("new view", runs),
+            ("null request", runs / 20),
+            ("fetched request", runs / 200),
+            ("stable checkpoint", 3 * runs),
+            ("state transfer", runs / 20),
+            ("the primary has equivocated", runs / 200),
+            ("the pre-prepare contradicts the new view", runs / 200),
+            ("the signature is invalid", runs / 5),
+            ("the signers are not a quorum", runs / 5),
+            ("the chunk does not match the stable checkpoint", runs / 200),
+        ]);
+    }
 }
 
 #[test]

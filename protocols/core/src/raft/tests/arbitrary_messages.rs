@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use greenroom_support::effort;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -148,6 +149,8 @@ fn any_step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(effort::cases(256)))]
+
     #[test]
     fn term_and_commit_index_never_regress_under_arbitrary_messages(
         scenario in 0_u32..3,

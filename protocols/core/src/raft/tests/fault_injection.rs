@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use greenroom_support::effort;
+
 use super::*;
 
 impl Cluster {
@@ -125,7 +127,7 @@ fn committed_entries_are_never_lost_under_random_faults() {
             .with(2, |sampler| Fault::Custom("idle", sampler.node()))
             .with(2, |sampler| Fault::Custom("burst", sampler.node()));
 
-        let coverage = for_schedules(0..seeds, &mix, |seed, faults| {
+        let coverage = for_schedules(effort::seeds(0..seeds), &mix, |seed, faults| {
             let config = RaftConfig {
                 // Even seeds split snapshots into many chunks and send one entry per message.
                 max_size_per_msg: if seed % 2 == 0 { 50 } else { 1 << 18 },
@@ -155,15 +157,17 @@ fn committed_entries_are_never_lost_under_random_faults() {
             })
         });
 
-        let runs = coverage["run"];
-        coverage.require([
-            ("answered", 50 * runs),
-            ("unknown", runs),
-            ("snapshot", runs / 4),
-            ("idle", runs / 2),
-            ("burst", runs / 2),
-            ("connection reset", runs / 4),
-        ]);
+        if effort::IS_FULL {
+            let runs = coverage["run"];
+            coverage.require([
+                ("answered", 50 * runs),
+                ("unknown", runs),
+                ("snapshot", runs / 4),
+                ("idle", runs / 2),
+                ("burst", runs / 2),
+                ("connection reset", runs / 4),
+            ]);
+        }
     }
 }
 
@@ -202,11 +206,14 @@ fn lease_reads_are_linearizable_and_leases_never_overlap() {
         lease_reads: true,
         ..RaftConfig::default()
     };
-    let coverage = for_schedules(0..60, &mix, |seed, faults| {
+    let coverage = for_schedules(effort::seeds(0..60), &mix, |seed, faults| {
         let cluster = Cluster::new(seed, 3, &config);
         run_with_faults(seed, faults, cluster, |_, _| {})
     });
-    coverage.require([("answered", 3_000), ("election", 120)]);
+
+    if effort::IS_FULL {
+        coverage.require([("answered", 3_000), ("election", 120)]);
+    }
 }
 
 #[test]

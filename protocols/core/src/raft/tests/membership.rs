@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use greenroom_sim::check::RegisterOp;
+use greenroom_support::effort;
 
 use super::cluster::GROUP;
 use super::fault_injection::run_with_faults;
@@ -197,7 +198,7 @@ fn membership_changes_are_safe_under_random_faults() {
         ..RaftConfig::default()
     };
 
-    let coverage = for_schedules(0..60, &mix, |seed, faults| {
+    let coverage = for_schedules(effort::seeds(0..60), &mix, |seed, faults| {
         let mut cluster = Cluster::new(seed, 3, &config);
         cluster.add_node(None, config.clone());
         cluster.add_node(None, config.clone());
@@ -210,7 +211,9 @@ fn membership_changes_are_safe_under_random_faults() {
         })
     });
 
-    coverage.require([("answered", 3_000), ("change", 600)]);
+    if effort::IS_FULL {
+        coverage.require([("answered", 3_000), ("change", 600)]);
+    }
 }
 
 fn members_with_fourth(kind: Option<MemberKind>) -> BTreeMap<ReplicaId, MemberKind> {
@@ -221,7 +224,7 @@ fn members_with_fourth(kind: Option<MemberKind>) -> BTreeMap<ReplicaId, MemberKi
 
 #[test]
 fn staging_member_is_promoted_under_load_but_learner_is_not() {
-    for_seeds(0..10, |seed| {
+    for_seeds(effort::seeds(0..10), |seed| {
         // With chunks this small, two newer snapshots are taken during one snapshot transfer.
         let config = RaftConfig {
             max_size_per_msg: 20,
@@ -268,7 +271,7 @@ fn staging_member_is_promoted_under_load_but_learner_is_not() {
 
 #[test]
 fn replica_removed_while_down_is_notified_and_can_rejoin() {
-    for_seeds(0..10, |seed| {
+    for_seeds(effort::seeds(0..10), |seed| {
         let mut cluster = Cluster::new(seed, 4, &RaftConfig::default());
         cluster.run(ms(5_000));
         cluster.world.inject(Fault::Crash(NodeId(3)));

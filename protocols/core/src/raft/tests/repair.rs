@@ -1,5 +1,7 @@
 //! The repair of replicas whose state machine is damaged.
 
+use greenroom_support::effort;
+
 use super::fault_injection::run_with_faults;
 use super::*;
 use crate::raft::follower_progress::{FollowerState, Progress};
@@ -39,7 +41,7 @@ fn repairs_lose_no_entry_under_random_faults() {
         .with(3, |sampler| Fault::Custom("idle", sampler.node()))
         .with(2, |sampler| Fault::Custom("burst", sampler.node()));
 
-    let coverage = for_schedules(0..60, &mix, |seed, faults| {
+    let coverage = for_schedules(effort::seeds(0..60), &mix, |seed, faults| {
         let config = RaftConfig {
             max_size_per_msg: if seed % 2 == 0 { 50 } else { 1 << 18 },
             max_inflight_writes: if seed % 8 < 4 { 1 } else { 2 },
@@ -64,19 +66,21 @@ fn repairs_lose_no_entry_under_random_faults() {
         })
     });
 
-    let runs = coverage["run"];
-    coverage.require([
-        ("answered", 30 * runs),
-        ("damage", 8 * runs),
-        ("damaged leader", runs),
-        ("snapshot", 5 * runs),
-    ]);
+    if effort::IS_FULL {
+        let runs = coverage["run"];
+        coverage.require([
+            ("answered", 30 * runs),
+            ("damage", 8 * runs),
+            ("damaged leader", runs),
+            ("snapshot", 5 * runs),
+        ]);
+    }
 }
 
 /// The damaged voter must acknowledge the entry at which its snapshot is taken.
 #[test]
 fn idle_log_is_repaired_while_the_third_voter_is_down() {
-    for_seeds(0..20, |seed| {
+    for_seeds(effort::seeds(0..20), |seed| {
         let mut cluster = Cluster::new(seed, 3, &RaftConfig::default());
         cluster.run(ms(5_000));
         let leader = cluster.leader().expect("a healthy cluster has a leader");

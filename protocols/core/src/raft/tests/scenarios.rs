@@ -1,6 +1,7 @@
 //! Regression tests, many of them for bugs reported in other Raft implementations.
 
 use greenroom_sim::check::RegisterOp;
+use greenroom_support::effort;
 
 use super::cluster::GROUP;
 use super::test_node::{TestNode, entries, entry_id, voters};
@@ -121,7 +122,7 @@ fn follower_at_compaction_point_gets_entries_not_snapshot() {
 /// any entries.
 #[test]
 fn learner_added_while_partitioned_catches_up_in_idle_cluster() {
-    for_seeds(0..10, |seed| {
+    for_seeds(effort::seeds(0..10), |seed| {
         let config = RaftConfig::default();
         let mut cluster = Cluster::new(seed, 3, &config);
         cluster.add_node(None, config);
@@ -193,7 +194,7 @@ fn second_leader_in_a_term_halts_the_replica() {
 /// request and served a stale read.
 #[test]
 fn paused_leader_does_not_confirm_reads_with_stale_heartbeats() {
-    for_seeds(0..30, |seed| {
+    for_seeds(effort::seeds(0..30), |seed| {
         let mut cluster = Cluster::new(seed, 3, &RaftConfig::default());
         cluster.expect_progress();
         let old_leader = cluster.leader().expect("a leader is elected");

@@ -124,11 +124,11 @@ fn snapshot_chunks_are_pipelined_up_to_inflight_limit() {
     };
     assert_eq!(ack(1, false), [1, 2, 3, 4]);
     assert_eq!(ack(2, false), [5]);
-    assert_eq!(ack(2, false), [], "a duplicate ack must send nothing");
+    assert_eq!(ack(2, false), [0; 0], "a duplicate ack must send nothing");
 
     // Two in-flight chunks arrive after a lost one.
     assert_eq!(ack(2, true), [2]);
-    assert_eq!(ack(2, true), []);
+    assert_eq!(ack(2, true), [0; 0]);
 
     for chunk in 3..6 {
         assert_eq!(ack(chunk, false), [chunk as usize]);
@@ -141,7 +141,7 @@ fn snapshot_chunks_are_pipelined_up_to_inflight_limit() {
 
     // The follower lost its disk.
     assert_eq!(ack(0, true), [0]);
-    assert_eq!(ack(0, true), []);
+    assert_eq!(ack(0, true), [0; 0]);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use greenroom_sim::check::RegisterOp;
+use greenroom_support::effort;
 
 use super::*;
 
@@ -49,7 +50,7 @@ fn check_availability(cluster: &mut Cluster, fault: &Fault, writers: &[NodeId], 
 
 #[test]
 fn only_a_majority_partition_makes_progress() {
-    for_seeds(0..8, |seed| {
+    for_seeds(effort::seeds(0..8), |seed| {
         for (voters, split) in [(5, 2), (5, 3), (4, 2), (3, 1)] {
             let (mut cluster, nodes) = cluster_with_leader(seed, voters);
             let (left, right) = nodes.split_at(split);
@@ -70,7 +71,7 @@ fn only_a_majority_partition_makes_progress() {
 
 #[test]
 fn leader_is_replaced_after_one_way_partition() {
-    for_seeds(0..8, |seed| {
+    for_seeds(effort::seeds(0..8), |seed| {
         let (mut cluster, nodes) = cluster_with_leader(seed, 3);
         let outbound_blocked = Fault::OneWay([nodes[0]].into());
         check_availability(&mut cluster, &outbound_blocked, &nodes[1..], &nodes[..1]);
@@ -85,7 +86,7 @@ fn leader_is_replaced_after_one_way_partition() {
 /// leader had lost its majority, but still kept that node from voting.
 #[test]
 fn bridge_partition_elects_a_leader() {
-    for_seeds(0..8, |seed| {
+    for_seeds(effort::seeds(0..8), |seed| {
         let (mut cluster, nodes) = cluster_with_leader(seed, 5);
         // The leader reaches only the bridge node, which forms a majority with the others.
         let fault = Fault::Bridge(nodes[1], [nodes[0]].into());
@@ -99,7 +100,7 @@ fn bridge_partition_elects_a_leader() {
 
 #[test]
 fn chain_topology_keeps_a_stable_leader() {
-    for_seeds(0..8, |seed| {
+    for_seeds(effort::seeds(0..8), |seed| {
         let (mut cluster, nodes) = cluster_with_leader(seed, 5);
         let before = cluster.coverage["election"];
         check_availability(&mut cluster, &Fault::Chain, &nodes, &[]);
@@ -112,7 +113,7 @@ fn chain_topology_keeps_a_stable_leader() {
 #[test]
 fn failover_completes_within_two_election_timeouts() {
     let mut failover_times = Vec::new();
-    for_seeds(0..300, |seed| {
+    for_seeds(effort::seeds(0..300), |seed| {
         let (mut cluster, nodes) = cluster_with_leader(seed, 3);
         let start = cluster.world.now();
         cluster.world.inject(Fault::Crash(nodes[0]));
@@ -123,14 +124,16 @@ fn failover_completes_within_two_election_timeouts() {
         failover_times.push(cluster.world.now() - start);
     });
 
-    failover_times.sort_unstable();
-    let p99 = failover_times[failover_times.len() * 99 / 100];
-    assert!(
-        p99 < RaftConfig::default().election_timeout_max * 2,
-        "{p99:?}"
-    );
+    if effort::IS_FULL {
+        failover_times.sort_unstable();
+        let p99 = failover_times[failover_times.len() * 99 / 100];
+        assert!(
+            p99 < RaftConfig::default().election_timeout_max * 2,
+            "{p99:?}"
+        );
 
-    // Failover times are sampled at a resolution of 5 ms.
-    let distinct: BTreeSet<_> = failover_times.iter().collect();
-    assert!(distinct.len() > 30, "election timeouts must be randomized");
+        // Failover times are sampled at a resolution of 5 ms.
+        let distinct: BTreeSet<_> = failover_times.iter().collect();
+        assert!(distinct.len() > 30, "election timeouts must be randomized");
+    }
 }

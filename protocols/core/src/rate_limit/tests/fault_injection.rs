@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use greenroom_machine::SeededRng;
 use greenroom_sim::{Coverage, Fault, FaultMix, NodeId, Schedule, for_schedules};
+use greenroom_support::effort;
 
 use super::cluster::{Cluster, NODES, excess_bound, name, skewed};
 use crate::rate_limit::GlobalRateLimitConfig;
@@ -93,14 +94,17 @@ fn overshoot_is_bounded_under_random_faults() {
             Fault::ClockDrift(sampler.node(), sampler.integer(-500..500))
         });
 
-    let coverage = for_schedules(0..100, &mix, scenario);
-    let runs = coverage["run"];
-    coverage.require([
-        ("restart", runs / 2),
-        ("pause", runs / 2),
-        ("partition", runs),
-        ("lost", runs),
-        ("several coordinators", runs / 4),
-        ("burst used", runs / 4),
-    ]);
+    let coverage = for_schedules(effort::seeds(0..100), &mix, scenario);
+
+    if effort::IS_FULL {
+        let runs = coverage["run"];
+        coverage.require([
+            ("restart", runs / 2),
+            ("pause", runs / 2),
+            ("partition", runs),
+            ("lost", runs),
+            ("several coordinators", runs / 4),
+            ("burst used", runs / 4),
+        ]);
+    }
 }

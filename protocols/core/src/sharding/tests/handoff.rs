@@ -2,6 +2,7 @@
 
 use greenroom_machine::SeededRng;
 use greenroom_sim::{Coverage, Fault, FaultMix, NodeId, Schedule, for_schedules, for_seeds};
+use greenroom_support::effort;
 
 use super::cluster::{Cluster, SHARDS};
 use super::peer::PeerInput;
@@ -88,14 +89,20 @@ fn fault_mix() -> FaultMix {
 
 #[test]
 fn no_shard_has_two_owners_under_random_faults() {
-    let coverage = for_schedules(0..60, &fault_mix(), run_with_faults);
-    coverage.require([("assigned", 240), ("crash", 60), ("pause", 60)]);
+    let coverage = for_schedules(effort::seeds(0..60), &fault_mix(), run_with_faults);
+
+    if effort::IS_FULL {
+        coverage.require([("assigned", 240), ("crash", 60), ("pause", 60)]);
+    }
 }
 
 #[test]
 fn mixed_lease_durations_are_safe_under_random_faults() {
-    let coverage = for_schedules(0..30, &fault_mix(), run_with_mixed_leases);
-    coverage.require([("lowered", 3), ("raised", 30)]);
+    let coverage = for_schedules(effort::seeds(0..30), &fault_mix(), run_with_mixed_leases);
+
+    if effort::IS_FULL {
+        coverage.require([("lowered", 3), ("raised", 30)]);
+    }
 }
 
 #[test]

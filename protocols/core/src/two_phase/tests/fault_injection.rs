@@ -1,6 +1,7 @@
 //! Atomicity and termination under injected faults.
 
 use greenroom_sim::{Coverage, Fault, FaultMix, Link, NodeId, Schedule, for_schedules, for_seeds};
+use greenroom_support::effort;
 
 use super::cluster::Cluster;
 use super::*;
@@ -58,8 +59,11 @@ fn commit_is_atomic_under_random_faults() {
             Fault::SlowDisk(sampler.node(), sampler.duration(ms(0)..ms(200)))
         });
 
-    let coverage = for_schedules(0..200, &mix, run_with_faults);
-    coverage.require([("committed", 2_000), ("aborted", 2_000), ("crash", 400)]);
+    let coverage = for_schedules(effort::seeds(0..200), &mix, run_with_faults);
+
+    if effort::IS_FULL {
+        coverage.require([("committed", 2_000), ("aborted", 2_000), ("crash", 400)]);
+    }
 }
 
 #[test]

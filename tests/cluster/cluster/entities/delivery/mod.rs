@@ -425,6 +425,7 @@ async fn other_node(sim: &Sim, key: u32) -> std::rc::Rc<Member> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn parked_messages_survive_a_restart_and_are_resolved_from_another_node() {
     peers(3, quick()).run(0..1, async |sim| {
         let world = Arc::clone(&begin(sim).await.world);
@@ -552,6 +553,7 @@ fn message_that_waits_for_room_behind_itself_is_parked() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn parked_messages_and_timers_leave_room_for_the_others() {
     let config = quick().max_backlog(20);
     peers(1, config).run(0..1, async |sim| {
@@ -732,6 +734,7 @@ async fn check_ticks(sim: &Sim, key: u32, earlier: usize) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn durable_entities_lose_repeat_and_reorder_nothing_under_random_faults() {
     let config = DurableConfig::default()
         .attempt_timeout(ms(2_000))

@@ -19,6 +19,7 @@ fn work() -> Vec<(String, Action)> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn work_runs_in_any_order_with_the_deletion_and_leaves_the_entity_deleted() {
     let delete = || vec![("delete".to_owned(), Delete)];
     let touch = || vec![("touch".to_owned(), Touch)];
@@ -47,6 +48,7 @@ fn work_runs_in_any_order_with_the_deletion_and_leaves_the_entity_deleted() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn new_entity_does_not_see_the_tasks_of_the_deleted_one_also_after_a_crash() {
     run(1, 1, async |rig| {
         rig.act(0, [("a", Run("fail old".into())), ("", Delete)])
@@ -81,6 +83,7 @@ fn outcome_that_is_queued_does_not_bring_back_an_entity_that_had_no_state() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn saga_finishes_without_bringing_back_the_entity_that_has_started_it() {
     // The deletion comes before the first step, the last step, or the compensation.
     let cases = [

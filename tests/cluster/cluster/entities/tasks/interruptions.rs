@@ -8,6 +8,7 @@ use super::Action::{Cancel, RunOnce, RunUnlimited};
 use super::*;
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn deployment_lets_attempts_finish_while_their_entities_answer() {
     for nodes in [1, 3] {
         run(nodes, 1, async |rig| {
@@ -44,6 +45,7 @@ fn deployment_lets_attempts_finish_while_their_entities_answer() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn rebalancing_lets_attempts_finish() {
     run(3, 1, async |rig| {
         rig.sim.inject(Stop(2));
@@ -66,6 +68,7 @@ fn rebalancing_lets_attempts_finish() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn one_attempt_means_at_most_once_and_waiting_tasks_keep_theirs() {
     for (fault, error) in [(Crash(0), "was lost"), (Stop(0), "has interrupted")] {
         run(1, 1, async |rig| {
@@ -86,6 +89,7 @@ fn one_attempt_means_at_most_once_and_waiting_tasks_keep_theirs() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn task_that_ends_its_process_is_isolated_and_parked_for_an_operator() {
     run(1, 1, async |rig| {
         let names = ["a", "b", "fatal", "z"];
@@ -124,6 +128,7 @@ fn task_that_ends_its_process_is_isolated_and_parked_for_an_operator() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn suspects_leave_their_slots_to_other_tasks() {
     run(1, 1, async |rig| {
         let suspects = (0..8).map(|number| (number, RunUnlimited("hang".into())));

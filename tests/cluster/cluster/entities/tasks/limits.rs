@@ -27,6 +27,7 @@ impl World {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn tasks_keep_their_limits_and_end_once_under_random_faults() {
     run(3, 3, async |rig| {
         let work = async |key: u32| {
@@ -84,6 +85,7 @@ fn tasks_keep_their_limits_and_end_once_under_random_faults() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn quiet_key_takes_its_turn_beside_backlogs_also_after_a_takeover() {
     run(3, 1, async |rig| {
         for key in 0..8 {
@@ -117,6 +119,7 @@ fn quiet_key_takes_its_turn_beside_backlogs_also_after_a_takeover() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn too_many_tasks_or_keys_are_refused_and_all_can_be_cancelled_at_once() {
     run(1, 1, async |rig| {
         let app = rig.sim.node(0).await;
@@ -147,6 +150,7 @@ fn too_many_tasks_or_keys_are_refused_and_all_can_be_cancelled_at_once() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn key_of_a_blocked_entity_leaves_slots_for_other_keys() {
     run(1, 1, async |rig| {
         rig.act(0, (0..20).map(|number| (number, RunLimited("busy".into()))))
@@ -163,6 +167,7 @@ fn key_of_a_blocked_entity_leaves_slots_for_other_keys() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn messages_and_timers_wait_for_room_unless_they_can_never_fit() {
     run(1, 1, async |rig| {
         let tasks = |count: u32, text: &str| {
@@ -199,6 +204,7 @@ fn messages_and_timers_wait_for_room_unless_they_can_never_fit() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn saga_step_waits_for_room_without_using_up_its_attempts() {
     let setup = async |cluster: Cluster| {
         let config = DurableConfig::default().max_tasks(1);

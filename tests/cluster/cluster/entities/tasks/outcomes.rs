@@ -10,6 +10,7 @@ use super::*;
 use crate::ledger::assert_error;
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn each_end_of_a_task_reaches_its_handler_and_is_listed() {
     run(1, 1, async |rig| {
         rig.act(
@@ -60,6 +61,7 @@ fn each_end_of_a_task_reaches_its_handler_and_is_listed() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn cancellation_and_replacement_say_whether_an_attempt_has_begun() {
     for (action, others) in [(Cancel, &[][..]), (Replace("new".into()), &["new"])] {
         run(1, 1, async |rig| {
@@ -94,6 +96,7 @@ fn cancellation_and_replacement_say_whether_an_attempt_has_begun() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn large_replies_and_panics_of_dropped_attempts_still_have_an_outcome() {
     run(1, 1, async |rig| {
         rig.act(
@@ -131,6 +134,7 @@ fn large_replies_and_panics_of_dropped_attempts_still_have_an_outcome() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn retries_of_tasks_messages_and_steps_survive_restarts() {
     run(1, 1, async |rig| {
         let fail = || "fail".to_owned();
@@ -178,6 +182,7 @@ fn retries_of_tasks_messages_and_steps_survive_restarts() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn outcomes_wait_for_a_handler_that_fails_without_running_again() {
     run(1, 1, async |rig| {
         rig.world.lock().refuses_outcomes = true;
@@ -223,6 +228,7 @@ fn outcomes_wait_for_a_handler_that_fails_without_running_again() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn signal_finds_a_committed_start_and_its_saga_answers_once_under_random_faults() {
     run(3, 2, async |rig| {
         let signal = async |id: &str| {

@@ -7,6 +7,7 @@ use super::Action::{Run, RunUnlimited};
 use super::*;
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn refusal_of_a_task_is_final_only_if_it_is_first_or_confirmed() {
     let cases = [
         ("fail confirm", "refused: no"),
@@ -71,6 +72,7 @@ fn charge(calls: &Calls) -> SagaDefinition<String, u32> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn refusal_of_a_step_is_final_only_if_it_is_first_or_confirmed() {
     let calls = Calls::default();
     let shared = Arc::clone(&calls);
@@ -165,6 +167,7 @@ fn pay_at_pivot() -> SagaDefinition<String, u32> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn refusal_of_a_resolution_is_final_only_if_it_is_confirmed() {
     let setup = async |cluster: Cluster| {
         let choreography = cluster.choreography("dance", pay_at_pivot(), &["pay"]);

@@ -27,6 +27,7 @@ fn tasks() -> Vec<(String, Action)> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn repeated_causes_get_the_same_keys_and_all_other_tasks_get_their_own() {
     run(1, 1, async |rig| {
         let send = |key| ("send".to_owned(), Send(key, tasks()));
@@ -68,6 +69,7 @@ fn repeated_causes_get_the_same_keys_and_all_other_tasks_get_their_own() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn restore_pauses_timers_tasks_and_sagas_until_they_are_resumed() {
     run(3, 1, async |rig| {
         rig.sim.cluster(1).await.pause_tasks().await.unwrap();
@@ -118,6 +120,7 @@ fn restore_pauses_timers_tasks_and_sagas_until_they_are_resumed() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn periodic_timer_that_is_set_again_keeps_its_keys_and_later_work_is_not_in_doubt() {
     run(1, 1, async |rig| {
         let periodic = vec![("periodic".to_owned(), Every(10, tasks()))];
@@ -140,6 +143,7 @@ fn periodic_timer_that_is_set_again_keeps_its_keys_and_later_work_is_not_in_doub
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn saga_that_a_timer_starts_again_keeps_its_keys_and_may_have_run() {
     run(1, 1, async |rig| {
         for (key, id) in [(0, "ok"), (1, "refuse")] {
@@ -161,6 +165,7 @@ fn saga_that_a_timer_starts_again_keeps_its_keys_and_may_have_run() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn timer_for_a_later_time_does_not_get_the_keys_of_the_one_that_was_lost() {
     run(1, 1, async |rig| {
         let next = vec![("next".to_owned(), NextMinute(tasks()))];
@@ -178,6 +183,7 @@ fn timer_for_a_later_time_does_not_get_the_keys_of_the_one_that_was_lost() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn doubt_outlasts_a_slow_repetition_and_ends_where_the_lost_cluster_cannot_have_got() {
     run(1, 1, async |rig| {
         let once = |name: &str| vec![(name.to_owned(), RunOnce(0))];
@@ -200,6 +206,7 @@ fn doubt_outlasts_a_slow_repetition_and_ends_where_the_lost_cluster_cannot_have_
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn saga_that_times_out_after_a_restore_may_have_had_an_effect() {
     run(1, 1, async |rig| {
         rig.act(0, [("saga", StartSaga("saga".into(), 20))]).await;
