@@ -1,4 +1,4 @@
-//! Edge cases of the codec. `greenroom-protocols` tests everyday types in every store.
+//! Edge cases of the codec. `durable/tests` tests everyday types in every store.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::Debug;

@@ -1,4 +1,4 @@
-//! Drives an [`AdmissionTable`] with random events. The tests in `protocols/tests` measure its
+//! Drives an [`AdmissionTable`] with random events. The tests in `durable/tests` measure its
 //! decisions.
 
 use std::collections::BTreeMap;
