@@ -11,7 +11,7 @@ use std::{env, fs};
 const SOURCES: [&str; 4] = ["actor/src", "cluster/src", "durable/src", "protocols/src"];
 
 /// An example with one of these words needs a large library, and so the feature `integrations`.
-const INTEGRATIONS: [&str; 4] = ["::cron(", "greenroom::postgres", "opentelemetry", "tonic"];
+const INTEGRATIONS: [&str; 4] = ["::cron(", "::postgres", "raise_cluster_id", "tonic"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     env::set_current_dir("../..")?;
