@@ -264,6 +264,7 @@ impl DurableConfig {
 impl DurableConfig {
     /// Returns whether events are kept forever.
     #[doc(hidden)]
+    #[must_use]
     pub fn keeps_events(&self) -> bool {
         self.event_retention.is_none()
     }

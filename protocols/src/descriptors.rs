@@ -28,6 +28,7 @@ pub struct Reserve {
 
 impl Reserve {
     #[doc(hidden)]
+    #[must_use]
     pub fn new(capacity: usize) -> Self {
         let spares = Mutex::default();
         let reserve = Self { capacity, spares };

@@ -169,6 +169,7 @@ impl Retry {
 /// It is at least `retry_after`, which the receiver has asked for, up to a year. That is extended
 /// by up to half, because a short backoff would hardly spread the retries after it.
 #[doc(hidden)]
+#[must_use]
 pub fn retry_delay(
     backoff: &Backoff,
     failures: u32,

@@ -13,12 +13,14 @@ const TOKEN_BITS: u32 = 36;
 
 /// Returns the lowest fencing token or Raft term of the cluster with ID `cluster_id`.
 #[doc(hidden)]
+#[must_use]
 pub const fn token_floor(cluster_id: u8) -> u64 {
     (cluster_id as u64) << TOKEN_BITS
 }
 
 /// Returns the ID of the cluster that issued the fencing token or Raft term `token`.
 #[doc(hidden)]
+#[must_use]
 pub fn cluster_id_of(token: u64) -> u8 {
     u8::try_from(token >> TOKEN_BITS).unwrap_or(u8::MAX)
 }

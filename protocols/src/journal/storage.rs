@@ -185,6 +185,7 @@ impl StorageError {
 
     /// Creates an error that [is a loss of data](Self::is_data_loss).
     #[doc(hidden)]
+    #[must_use]
     pub fn data_loss(message: String) -> Self {
         Self {
             is_data_loss: true,

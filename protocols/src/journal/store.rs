@@ -229,11 +229,13 @@ impl JournalStore {
 
     /// Returns the barriers that a backup must pass, with the names of their journals.
     #[doc(hidden)]
+    #[must_use]
     pub fn barriers(&self) -> BTreeMap<Arc<str>, Barrier> {
         self.barriers.lock().clone()
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub fn directory(&self) -> Option<&Arc<StateDirectory>> {
         self.directory.as_ref()
     }

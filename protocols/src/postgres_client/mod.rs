@@ -165,6 +165,7 @@ impl PostgresError {
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub fn in_database(self, name: String) -> Self {
         let source = Box::new(self);
         Self::Database { name, source }
@@ -172,6 +173,7 @@ impl PostgresError {
 
     /// Returns whether the error is transient, so that a retry on a new connection may succeed.
     #[doc(hidden)]
+    #[must_use]
     pub fn is_transient(&self) -> bool {
         // Connection failures, conflicts, a lack of space or connections, shutdowns, lock timeouts,
         // a primary that has become read-only, and an idle transaction that the server has ended.
@@ -345,21 +347,25 @@ impl Postgres {
 
     /// Returns the schema of the tables, as a quoted identifier.
     #[doc(hidden)]
+    #[must_use]
     pub fn quoted_schema(&self) -> Option<&str> {
         self.schema.as_deref()
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub const fn expected_cluster_id(&self) -> u8 {
         self.cluster_id
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub const fn coordination(&self) -> Coordination {
         self.coordination
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub const fn placement(&self) -> Option<&Arc<Placement>> {
         self.placement.as_ref()
     }
@@ -370,12 +376,14 @@ impl Postgres {
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub fn application_name(&self) -> &str {
         self.config.get_application_name().unwrap_or_default()
     }
 
     /// Returns these settings for connections that must not look like those of a node.
     #[doc(hidden)]
+    #[must_use]
     pub fn for_tool(&self) -> Self {
         let mut postgres = self.clone();
         postgres

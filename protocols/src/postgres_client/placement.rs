@@ -92,6 +92,7 @@ impl Record {
         }))
     }
 
+    #[must_use]
     pub fn describe_shards(&self) -> String {
         if self.shards.is_empty() {
             "no shards, because they have moved".to_owned()
@@ -120,6 +121,7 @@ pub(crate) async fn check_schema_privilege(client: &Client) -> Result<(), Postgr
     )))
 }
 
+#[must_use]
 pub fn empty() -> PostgresError {
     PostgresError::Mismatch(
         "it is empty, but the cluster has already stored its shards in a database; correct the \
@@ -138,6 +140,7 @@ pub struct Placement {
 }
 
 impl Placement {
+    #[must_use]
     pub fn new(store_id: &str, shards: ShardRange, shard_count: u32) -> Self {
         Self {
             store_id: store_id.to_owned(),
@@ -148,6 +151,7 @@ impl Placement {
     }
 
     /// Returns the placement of a database that this process has just activated.
+    #[must_use]
     pub fn verified(mut self) -> Self {
         self.is_verified = AtomicBool::new(true);
         self

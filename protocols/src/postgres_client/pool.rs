@@ -90,6 +90,7 @@ impl PostgresPool {
 
     /// Creates a pool without connecting.
     #[doc(hidden)]
+    #[must_use]
     pub fn new(postgres: &Postgres, size: usize, lock_timeout: &str) -> Self {
         let connector = Connector {
             postgres: postgres.clone(),

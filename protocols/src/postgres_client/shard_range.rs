@@ -44,11 +44,13 @@ impl ShardRange {
 
     /// Returns the shard after the last one.
     #[doc(hidden)]
+    #[must_use]
     pub const fn end(self) -> u32 {
         self.end
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub const fn shards(self) -> Range<u32> {
         self.start..self.end
     }

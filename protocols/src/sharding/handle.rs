@@ -110,6 +110,7 @@ impl Sharding {
     /// Returns a random number. It depends on the node's name and generation, because systems with
     /// a fixed seed draw the same numbers, also after a restart.
     #[doc(hidden)]
+    #[must_use]
     pub fn unique_number(&self, system: &System) -> u64 {
         let node = &self.routing.node;
         let name = u64::from(crc32c::crc32c(node.name().as_bytes())) << 32;
@@ -117,27 +118,32 @@ impl Sharding {
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub fn lease_expiry(&self) -> tokio::time::Instant {
         self.routing.lease_expiry()
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub fn lease_duration(&self) -> Duration {
         self.routing.lease_duration()
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub fn shard_count(&self) -> u32 {
         self.routing.config.values().shard_count
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub fn shard_of(&self, key: &str) -> u32 {
         shard_of(key, self.shard_count())
     }
 
     /// Returns a key for each shard, which is `prefix` with a number.
     #[doc(hidden)]
+    #[must_use]
     pub fn key_per_shard(&self, prefix: &str) -> Vec<String> {
         let mut keys = BTreeMap::new();
         for number in 0_u64.. {
@@ -151,6 +157,7 @@ impl Sharding {
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub fn last_owner(&self, actor_type: &str, shard: u32) -> Option<MemberId> {
         let region = self.routing.region.lock();
         Some(region.last_owner(actor_type, shard)?.node.clone())
@@ -158,6 +165,7 @@ impl Sharding {
 
     /// Returns the epoch of `shard` if it is assigned to this node, and is not asked to move.
     #[doc(hidden)]
+    #[must_use]
     pub fn kept_epoch(&self, actor_type: &str, shard: u32) -> Option<u64> {
         let is_moving = self.routing.region.lock().is_moving(actor_type, shard);
         let epoch = self.routing.assigned_epoch(actor_type, shard);
@@ -166,18 +174,21 @@ impl Sharding {
 
     /// Returns the epoch of `shard` if this node owns it and the lease is valid.
     #[doc(hidden)]
+    #[must_use]
     pub fn owned_epoch(&self, actor_type: &str, shard: u32) -> Option<u64> {
         self.routing.owned_epoch(actor_type, shard)
     }
 
     /// Returns the [`owned_epoch`](Self::owned_epoch) of each shard.
     #[doc(hidden)]
+    #[must_use]
     pub fn owned_epochs(&self, actor_type: &str) -> Vec<Option<u64>> {
         self.routing.owned_epochs(actor_type)
     }
 
     /// Returns the epoch of each shard whose last known owner is this node, even without a lease.
     #[doc(hidden)]
+    #[must_use]
     pub fn assigned_epochs(&self, actor_type: &str) -> Vec<Option<u64>> {
         self.routing.assigned_epochs(actor_type)
     }
@@ -185,6 +196,7 @@ impl Sharding {
     /// Returns the epoch of each shard that this node is asked to give up. That includes one that
     /// it has released, until the next owner is known.
     #[doc(hidden)]
+    #[must_use]
     pub fn moving_epochs(&self, actor_type: &str) -> Vec<Option<u64>> {
         self.routing.moving_epochs(actor_type)
     }
@@ -198,12 +210,14 @@ impl Sharding {
 
     /// Returns whether this node has ever learned of an owner for `key`.
     #[doc(hidden)]
+    #[must_use]
     pub fn has_owner(&self, actor_type: &str, key: &str) -> bool {
         self.last_epoch(actor_type, key).is_some()
     }
 
     /// Returns the epoch of the last known owner of `key`.
     #[doc(hidden)]
+    #[must_use]
     pub fn last_epoch(&self, actor_type: &str, key: &str) -> Option<u64> {
         self.routing.last_epoch(actor_type, self.shard_of(key))
     }
@@ -218,6 +232,7 @@ impl Sharding {
 
     /// Returns the counters of each actor type that this node has started.
     #[doc(hidden)]
+    #[must_use]
     pub fn router_stats(&self) -> Vec<(String, RouterStats)> {
         self.routing
             .routers()

@@ -37,6 +37,7 @@ impl Sharding {
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub fn is_impaired(&self) -> bool {
         self.routing.is_impaired.load(Ordering::Relaxed)
     }

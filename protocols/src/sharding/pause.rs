@@ -47,6 +47,7 @@ impl Sharding {
 
     /// Returns whether work must wait, which it also does until this node has had a lease.
     #[doc(hidden)]
+    #[must_use]
     pub fn is_paused(&self) -> bool {
         let pause = self.granted_pause();
         pause.is_none_or(|pause| pause.reason.is_some())
@@ -64,6 +65,7 @@ impl Sharding {
     /// Returns whether a restore may have lost the record of work that could begin at the wall time
     /// `earliest`.
     #[doc(hidden)]
+    #[must_use]
     pub fn may_have_been_lost(&self, earliest: u64) -> bool {
         let pause = self.granted_pause();
         pause.is_none_or(|pause| pause.may_have_been_lost(earliest))

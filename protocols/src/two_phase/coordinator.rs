@@ -191,6 +191,7 @@ impl Coordinator {
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub fn outcomes(&self) -> TransactionsInfo {
         *self.outcomes.lock()
     }

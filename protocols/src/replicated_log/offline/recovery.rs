@@ -81,21 +81,25 @@ impl StoppedReplica {
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub fn log(&self) -> &str {
         &self.0.log
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub const fn node(&self) -> &NodeName {
         &self.0.state.replica.node
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub fn last_index(&self) -> u64 {
         self.0.last_entry().index
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub fn cluster_id(&self) -> u8 {
         cluster_id_of(self.0.state.hard_state.term)
     }

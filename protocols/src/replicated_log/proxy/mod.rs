@@ -75,6 +75,7 @@ impl<A: StateMachine> LogProxy<A> {
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub fn local(replica: &ReplicatedLog<A>) -> Self {
         Self {
             replica: Arc::new(Mutex::new(Some(replica.clone()))),

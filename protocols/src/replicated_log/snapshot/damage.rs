@@ -22,6 +22,7 @@ pub struct Damage {
 impl Damage {
     /// Returns damage that has affected no command.
     #[doc(hidden)]
+    #[must_use]
     pub const fn of_file(reason: String) -> Self {
         Self {
             reason,

@@ -84,11 +84,13 @@ impl SnapshotFile {
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub fn length(&self) -> u64 {
         self.checksums.digest.length
     }
