@@ -106,11 +106,11 @@ pub enum PostgresError {
          raise-cluster-id`"
     )]
     DataLost(String),
-    /// The database is not the one that a list of `Databases` or a move of shards needs.
-    /// The text says how to correct that.
+    /// The database is not the one that a list of databases or a move of shards needs. The text
+    /// says how to correct that.
     #[error("{0}")]
     Mismatch(String),
-    /// The shards of the database from this one on have [moved](crate::postgres::move_shards).
+    /// The shards of the database from this one on have moved.
     #[error(
         "shard {0} and the rest of its range have moved to another database; once the move is \
          complete, restart this node with the new `postgres.databases`"
