@@ -151,7 +151,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     ("greenroom-service-example", &["greenroom"]),
-    ("greenroom-tests", FACADE_AND_CORE),
+    ("greenroom-tests", FACADE),
 ];
 
 /// Programs and tests use the facade, as users do.
@@ -159,9 +159,6 @@ const FACADE: &[&str] = &["greenroom", "greenroom-support"];
 
 /// For the packages whose examples start processes. Only their tests use `greenroom-support`.
 const FACADE_AND_LAUNCHER: &[&str] = &["greenroom", "greenroom-launcher", "greenroom-support"];
-
-/// For tests and benchmarks of the state machines, which the facade does not export.
-const FACADE_AND_CORE: &[&str] = &["greenroom", "greenroom-protocols-core", "greenroom-support"];
 
 /// For those of them that also run nodes as processes, or proxy connections.
 const FACADE_CORE_AND_HARNESS: &[&str] = &[

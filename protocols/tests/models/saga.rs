@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::unstable::machine::Machine;
+use greenroom_machine::Machine;
 use greenroom_protocols_core::saga::{
     Input, Output, Saga, SagaLogRecord, SagaOutcome, SagaPlan, SignalState, StepGraph, StepKind,
     StepLimits, StepOutcome,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-use greenroom::unstable::machine::Machine;
+use greenroom_machine::Machine;
 use greenroom_protocols_core::Quorum;
 use greenroom_protocols_core::paxos::{
     AcceptorState, ImmediateMessage, Input, Message, Output, Paxos,

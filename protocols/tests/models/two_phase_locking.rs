@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-use greenroom::unstable::machine::Machine;
+use greenroom_machine::Machine;
 use greenroom_protocols_core::two_phase::{
     BranchOutcome, Coordinator, CoordinatorInput, CoordinatorLog, CoordinatorOutput, Decision,
     Message, Participant, ParticipantInput, ParticipantLog, ParticipantOutput, ParticipantRecord,

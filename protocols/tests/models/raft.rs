@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::unstable::machine::Machine;
+use greenroom_machine::Machine;
 use greenroom_protocols_core::raft::{
     Body, Configuration, Entry, Event, GroupId, ImmediateMessage, Input, MemberKind, Message,
     Output, Payload, PersistedMessage, PersistentState, Raft, RaftConfig, ReplicaId, StorageWrite,
