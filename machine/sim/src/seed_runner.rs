@@ -140,10 +140,16 @@ fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, Box<dyn Any + Send>> {
 ///
 /// Omits `-p`, which can disable features that the test requires, so that no test would run.
 fn repro_command(seed: u64) -> String {
+    let features = if cfg!(feature = "long") {
+        " --features long"
+    } else {
+        ""
+    };
+
     let thread = thread::current();
     match thread.name() {
         Some(test) if test != "main" => {
-            format!("{SEED_VAR}={seed} cargo test {test} -- --exact")
+            format!("{SEED_VAR}={seed} cargo test {test}{features} -- --exact")
         }
         _ => format!("rerun the same command with {SEED_VAR}={seed}"),
     }

@@ -113,6 +113,7 @@ fn failure_is_shrunk_to_the_faults_that_matter() {
 
     let command = "cargo test world::runs::failure_is_shrunk_to_the_faults_that_matter";
     assert!(rest.contains(command), "{stderr}");
+    assert_eq!(rest.contains("--features long"), cfg!(feature = "long"));
 
     // Only the original run and the minimal run print their panic. Shrinking runs are silent.
     assert_eq!(stderr.matches("restarted twice").count(), 2, "{stderr}");
