@@ -8,6 +8,5 @@ mod pbft;
 pub(super) mod placement;
 mod rate_limiter;
 mod replicator;
-#[cfg(feature = "long")]
 mod singletons;
 pub(super) mod transactions;

@@ -84,6 +84,7 @@ async fn host(sim: &SimulatedCluster<ActorRef<SchedulerMsg>>) -> usize {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn calls_reach_the_new_instance_as_soon_as_it_has_started() {
     for fault in [Crash, |node| Partition(vec![node])] {
         let world = Arc::default();
@@ -111,6 +112,7 @@ fn calls_reach_the_new_instance_as_soon_as_it_has_started() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn shutdown_of_the_host_loses_and_repeats_no_message() {
     let world = Arc::default();
     with_scheduler(&world).run(0..3, async |sim| {
@@ -176,6 +178,7 @@ async fn stopping_task_and_singleton_can_call_the_singletons_started_before_them
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn failing_singleton_is_restarted_and_reported_and_stops_no_node() {
     let world = Arc::<World>::default();
     let nodes = Deployment::default().start_all(&VOTERS).await;
@@ -221,6 +224,7 @@ async fn ask_without_an_instance_waits_and_then_says_that_it_had_no_effect() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn release_that_adds_components_of_each_kind_does_not_block_its_rollout() {
     let new_release = async |cluster: Cluster| {
         cluster.log::<KeyValue>("prices").await?;

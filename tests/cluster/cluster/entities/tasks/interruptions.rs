@@ -128,7 +128,6 @@ fn task_that_ends_its_process_is_isolated_and_parked_for_an_operator() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn suspects_leave_their_slots_to_other_tasks() {
     run(1, 1, async |rig| {
         let suspects = (0..8).map(|number| (number, RunUnlimited("hang".into())));

@@ -150,7 +150,6 @@ fn too_many_tasks_or_keys_are_refused_and_all_can_be_cancelled_at_once() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn key_of_a_blocked_entity_leaves_slots_for_other_keys() {
     run(1, 1, async |rig| {
         rig.act(0, (0..20).map(|number| (number, RunLimited("busy".into()))))

@@ -206,7 +206,6 @@ fn doubt_outlasts_a_slow_repetition_and_ends_where_the_lost_cluster_cannot_have_
 }
 
 #[test]
-#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn saga_that_times_out_after_a_restore_may_have_had_an_effect() {
     run(1, 1, async |rig| {
         rig.act(0, [("saga", StartSaga("saga".into(), 20))]).await;
