@@ -2,8 +2,8 @@
 
   python3 .ci/released.py COMMIT   record COMMIT as the last release
 
-`released.tar.gz` has the API listing, the manifests and the guides of that release, and names its
-commit. With this copy the checks need no history, which a shallow clone lacks.
+`released.tar.gz` has the API listing, the manifests, the guides and the template of that release, and
+names its commit. With this copy the checks need no history, which a shallow clone lacks.
 """
 
 import re
@@ -19,6 +19,9 @@ ROOT = Path(__file__).resolve().parent.parent
 ARCHIVE = ROOT / ".ci/released.tar.gz"
 MANIFESTS = ["Cargo.toml", "resilience/Cargo.toml"]
 PAGES = ["README.md", "resilience/README.md", "docs/*.md"]
+
+# The tutorial shows excerpts of this program.
+TEMPLATE = "cli/template/src"
 
 RUST_BLOCK = re.compile(r"^ *```rust(?P<attributes>[^\n]*)\n(?P<code>.*?)^ *```$", re.M | re.S)
 UPGRADING = re.compile(r"^### Upgrading\n(.*?)(?=^#{1,3} |\Z)", re.M | re.S)
@@ -39,7 +42,7 @@ class Release:
     def rust_blocks(self) -> Iterator[tuple[str, str]]:
         """Yields the place, as `PAGE:LINE`, and the code of each block that is a doctest."""
         for page, text in self.files.items():
-            for block in RUST_BLOCK.finditer(text):
+            for block in RUST_BLOCK.finditer(text) if page.endswith(".md") else []:
                 line = text.count("\n", 0, block.start()) + 1
                 if not re.search("ignore|compile_fail", block["attributes"]):
                     yield f"{page}:{line}", block["code"]
@@ -72,7 +75,7 @@ def announced(changelog: str, version: str) -> set[str]:
 
 
 def record(commit: str) -> None:
-    paths = ["api.txt", *MANIFESTS, *PAGES]
+    paths = ["api.txt", *MANIFESTS, *PAGES, TEMPLATE]
     subprocess.run(["git", "archive", "-9", "--output", ARCHIVE, commit, *paths], cwd=ROOT, check=True)
     print(f"the last release is now {load()}")
 

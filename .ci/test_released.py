@@ -2,6 +2,7 @@
 
 import unittest
 
+import compatibility
 import released
 
 CHANGELOG = """\
@@ -53,6 +54,11 @@ class Archive(unittest.TestCase):
         release = released.load()
         self.assertRegex(release.commit, "^[0-9a-f]{40}$")
         self.assertIn("docs/actors/first_actor.md", release.files)
+
+    def test_its_listing_guards_the_defaults_of_constants(self) -> None:
+        listing = released.load().files["api.txt"]
+        breaks = compatibility.api_breaks(listing, listing.replace(" = ..\n", "\n"))
+        self.assertIn("greenroom::durable::DurableEntity::STATE_VERSION", [name for name, _ in breaks])
 
     def test_only_the_doctests_of_a_page_are_its_blocks(self) -> None:
         infos = ["rust", "rust,ignore", "toml", "rust,no_run"]
