@@ -19,13 +19,24 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut modules = String::new();
     for directory in SOURCES {
         println!("cargo::rerun-if-changed=../../{directory}");
-        for path in glob::glob(&format!("{directory}/**/*.rs"))? {
-            add_modules(&mut modules, &path?)?;
-        }
+        add_directory(&mut modules, Path::new(directory))?;
     }
 
     let output = PathBuf::from(env::var("OUT_DIR")?);
     Ok(fs::write(output.join("reference.rs"), modules)?)
+}
+
+fn add_directory(modules: &mut String, directory: &Path) -> Result<(), Box<dyn Error>> {
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            add_directory(modules, &path)?;
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            add_modules(modules, &path)?;
+        }
+    }
+
+    Ok(())
 }
 
 /// Adds an empty module for each doc comment in `path` that has an example. The module has that
