@@ -16,13 +16,18 @@ use super::directory_actor::{Directory, DirectoryRegistry};
 use super::error::NodeError;
 use super::listener::listen;
 use super::{Node, PeerEvent, PeerTable, Shared, TrustFn};
+use crate::config_error::ConfigError;
 use crate::discovery::Topic;
 use crate::remote::connection::node_instance::Instance;
 use crate::remote::messages::directory_protocol::{DirectoryMsg, PublishedActor};
 use crate::remote::session::{NodeIdentity, ProtocolVersions, SessionConfig};
 #[cfg(any(test, feature = "testkit"))]
 use crate::remote::transport::memory::MemoryNetwork;
-use crate::remote::transport::tcp::{AddressMapper, Credentials, TcpAcceptor, TcpTransport};
+use crate::remote::transport::secret::SecretKey;
+use crate::remote::transport::tcp::{
+    AddressMapper, Credentials, Security, TcpAcceptor, TcpTransport,
+};
+use crate::remote::transport::user_secret::{self, IfMissing};
 use crate::remote::transport::{
     KeyDirectory, Listener, NoListener, NodeKey, TlsIdentity, Transport,
 };
@@ -46,6 +51,7 @@ pub struct NodeBuilder {
     address: String,
     cluster_name: String,
     credentials: Option<Credentials>,
+    secret: Option<String>,
     insecure: bool,
     has_listener: bool,
     map_address: AddressMapper,
@@ -63,6 +69,7 @@ impl NodeBuilder {
             address,
             cluster_name: "greenroom".to_owned(),
             credentials: None,
+            secret: None,
             insecure: false,
             has_listener: true,
             map_address: Arc::new(str::to_owned),
@@ -74,8 +81,19 @@ impl NodeBuilder {
         }
     }
 
-    /// Enables mutual TLS with `identity`. Without it, the node listens on and dials only loopback
-    /// addresses, unless it is [`insecure`](Self::insecure).
+    /// Authenticates and encrypts connections with `secret`, which all nodes must share. Whoever
+    /// has it can act as any node. It needs at least 32 random characters, such as those from
+    /// `openssl rand -hex 32`.
+    ///
+    /// Default: the secret in `~/.greenroom-secret`, which the user's first node creates. The node
+    /// then listens on and dials only loopback addresses.
+    pub fn secret(mut self, secret: impl Into<String>) -> Self {
+        self.secret = Some(secret.into());
+        self
+    }
+
+    /// Authenticates and encrypts connections with the certificate of `identity`, instead of a
+    /// [`secret`](Self::secret). A node can then act only under the name in its certificate.
     pub fn tls(mut self, identity: TlsIdentity) -> Self {
         self.credentials = Some(Credentials::Certificate(identity));
         self
@@ -88,9 +106,9 @@ impl NodeBuilder {
         self
     }
 
-    /// Allows connections to and from other hosts without TLS. Anyone with network access can then
-    /// read all messages and impersonate any node, so use this only on a network that is secured by
-    /// other means.
+    /// Turns TLS off, unless the node is given a [`secret`](Self::secret) or a certificate. All its
+    /// peers must do the same. Anyone with network access can then read all messages and
+    /// impersonate any node, so use this only on a network that is secured by other means.
     pub fn insecure(mut self) -> Self {
         self.insecure = true;
         self
@@ -120,7 +138,7 @@ impl NodeBuilder {
     ///
     /// A trusted peer may [stop](crate::ActorRef::stop) or kill local actors to which it has
     /// references, and [spawn](super::Peer::spawn) actors of [registered](Node::register_spawnable)
-    /// types. Without TLS, names are not authenticated, so a peer can claim any name.
+    /// types. Only certificates tie a name to one node. With a secret, a peer can claim any name.
     pub fn trusted_peers(
         mut self,
         is_trusted: impl Fn(&str) -> bool + Send + Sync + 'static,
@@ -163,9 +181,9 @@ impl NodeBuilder {
     ///
     /// # Errors
     ///
-    /// Returns [`NodeError`] if the name, timeouts or certificate are invalid, the address cannot
-    /// be bound or requires TLS, or the system cannot start the node's directory actor or event
-    /// topic.
+    /// Returns [`NodeError`] if the name, timeouts, secret or certificate are invalid, the user's
+    /// secret cannot be stored, the address cannot be bound or requires a credential, or the system
+    /// cannot start the node's directory actor or event topic.
     pub async fn start(self, system: &System) -> Result<Node, NodeError> {
         self.start_boxed(system).await
     }
@@ -200,7 +218,8 @@ impl NodeBuilder {
             });
         }
 
-        let (listener, address) = self.bind_listener().await?;
+        let security = self.security().await?;
+        let (listener, address) = self.bind_listener(&security).await?;
 
         // Only the wall clock can order the generations of a node across restarts.
         let since_epoch = system
@@ -210,8 +229,7 @@ impl NodeBuilder {
 
         Ok(BoundTransport {
             transport: Box::new(TcpTransport {
-                credentials: self.credentials.clone(),
-                is_insecure: self.insecure,
+                security,
                 map_address: Arc::clone(&self.map_address),
             }),
             listener,
@@ -220,21 +238,36 @@ impl NodeBuilder {
         })
     }
 
-    async fn bind_listener(&self) -> Result<(Box<dyn Listener>, SocketAddr), NodeError> {
+    async fn security(&self) -> Result<Security, NodeError> {
+        Ok(match (&self.credentials, &self.secret) {
+            (Some(_), Some(_)) => {
+                let reason = "a node with a certificate accepts no secret; remove one of them";
+                return Err(ConfigError::new("secret", reason).into());
+            }
+            (Some(credentials), None) => Security::Tls(credentials.clone()),
+            (None, Some(secret)) => Security::Tls(Credentials::Secret(SecretKey::derive(secret)?)),
+            (None, None) if self.insecure => Security::Plaintext,
+            (None, None) if !self.has_listener => Security::UserSecret(None),
+            (None, None) => {
+                self.check_loopback().await?;
+                Security::UserSecret(Some(user_secret::load(IfMissing::Create).await?))
+            }
+        })
+    }
+
+    async fn bind_listener(
+        &self,
+        security: &Security,
+    ) -> Result<(Box<dyn Listener>, SocketAddr), NodeError> {
         if !self.has_listener {
             return Ok((Box::new(NoListener), (Ipv4Addr::LOCALHOST, 0).into()));
         }
 
-        if self.credentials.is_none() && !self.insecure {
-            self.check_loopback().await?;
-        }
-
-        let (listener, address) = TcpAcceptor::bind(&self.address, self.credentials.clone())
-            .await
-            .map_err(|error| NodeError::Bind {
-                address: self.address.clone(),
-                error,
-            })?;
+        let bind = async { TcpAcceptor::bind(&self.address, security.credentials().await?).await };
+        let (listener, address) = bind.await.map_err(|error| NodeError::Bind {
+            address: self.address.clone(),
+            error,
+        })?;
 
         Ok((Box::new(listener), address))
     }
@@ -347,7 +380,7 @@ async fn start(
         transport: bound.transport,
         tls: match builder.credentials {
             Some(Credentials::Certificate(identity)) => Some(identity),
-            Some(Credentials::PublishedKey(..)) | None => None,
+            Some(Credentials::PublishedKey(..) | Credentials::Secret(_)) | None => None,
         },
         directory,
         registry,

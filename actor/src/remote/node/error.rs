@@ -27,11 +27,11 @@ pub enum NodeError {
         #[source]
         error: io::Error,
     },
-    /// The address is not a loopback address and TLS is not configured. Other hosts could read all
-    /// messages and send to any actor.
+    /// The address is not a loopback address, and the node has no credential that other hosts can
+    /// share.
     #[error(
-        "cannot listen on the non-loopback address {0} without TLS: configure an identity with \
-         `tls`, or opt out with `insecure`"
+        "cannot listen on the non-loopback address {0} without a credential: give all nodes the \
+         same `secret` or certificates, or opt out with `insecure`"
     )]
     Insecure(String),
     /// Peers would reject this node's certificate.
@@ -47,7 +47,7 @@ pub enum NodeError {
         #[source]
         error: io::Error,
     },
-    /// The configured timeouts are invalid or inconsistent.
+    /// The timeouts or the secret are invalid, or the user's secret cannot be read or stored.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// The system could not spawn the node's directory actor.

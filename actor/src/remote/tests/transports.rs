@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, split};
 
 use super::*;
-use crate::remote::transport::tcp::{Credentials, TcpAcceptor, TcpTransport};
+use crate::remote::transport::tcp::{Credentials, Security, TcpAcceptor, TcpTransport};
 use crate::remote::transport::{ByteStream, Listener, OpenedStream, TestCa, Transport};
 
 /// Opens a connection and returns both ends.
@@ -98,8 +98,7 @@ async fn tcp_passes_transport_conformance_with_and_without_tls() {
         let (mut listener, address) = bound.expect("a port is available");
 
         let tcp = TcpTransport {
-            credentials: local,
-            is_insecure: false,
+            security: local.map_or(Security::Plaintext, Security::Tls),
             map_address: Arc::new(str::to_owned),
         };
         run_conformance_suite(&tcp, &mut listener, &address.to_string()).await;

@@ -4,11 +4,13 @@ mod certificate_name;
 #[cfg(any(test, feature = "testkit"))]
 pub(super) mod memory;
 mod node_key;
+pub(super) mod secret;
 pub(super) mod tcp;
 #[cfg(any(test, feature = "test-ca"))]
 mod test_ca;
 mod tls;
 mod tls_files;
+pub(super) mod user_secret;
 
 use std::io;
 

@@ -63,6 +63,13 @@ impl NodeKey {
         Self::from_pkcs8(&private_key.as_ref().into()).map_err(io::Error::other)
     }
 
+    /// Returns the key pair that follows from `seed`.
+    pub(super) fn from_seed(seed: &[u8; 32]) -> io::Result<Self> {
+        let pair = Ed25519KeyPair::from_seed_unchecked(seed).map_err(io::Error::other)?;
+        let private_key = pair.to_pkcs8v1().map_err(io::Error::other)?;
+        Self::from_pkcs8(&private_key.as_ref().into()).map_err(io::Error::other)
+    }
+
     fn from_pkcs8(private_key: &PrivatePkcs8KeyDer<'_>) -> Result<Self, Error> {
         let signer = provider::sign::any_eddsa_type(private_key)?;
         let no_public_key = || Error::General("the key has no public half".to_owned());

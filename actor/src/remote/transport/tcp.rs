@@ -1,4 +1,4 @@
-//! The TCP transport, with optional mutual TLS.
+//! The TCP transport, with mutual TLS unless the node is insecure.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,6 +12,8 @@ use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::node_key::{self, KeyDirectory, NodeKey};
+use super::secret::SecretKey;
+use super::user_secret::{self, IfMissing};
 use super::{Handshake, Listener, NameVerifier, OpenedStream, TlsIdentity, Transport};
 
 /// A function that translates a peer's address into the address to dial.
@@ -20,28 +22,53 @@ pub(in crate::remote) type AddressMapper = Arc<dyn Fn(&str) -> String + Send + S
 /// The size of the read buffer below TLS, in bytes. Without it, rustls reads 4 KiB at a time.
 const READ_BUFFER_SIZE: usize = 32 << 10;
 
-const TLS_REQUIRED: &str = "cannot connect to a non-loopback address without TLS: configure an \
-                            identity with `tls`, or opt out with `insecure`";
+const LOOPBACK_ONLY: &str = "cannot connect to another host without a credential: give both nodes \
+                            the same `secret` or certificates, or opt out with `insecure`";
 
 /// How the nodes prove their names in mutual TLS.
 #[derive(Clone)]
 pub(in crate::remote) enum Credentials {
     Certificate(TlsIdentity),
     PublishedKey(NodeKey, Arc<dyn KeyDirectory>),
+    Secret(SecretKey),
+}
+
+/// How a node protects its connections.
+#[derive(Clone)]
+pub(in crate::remote) enum Security {
+    Tls(Credentials),
+    /// The user's secret, which no other host has. A node without a port reads it only to dial.
+    UserSecret(Option<SecretKey>),
+    Plaintext,
+}
+
+impl Security {
+    /// Returns the credentials, or `None` for plaintext.
+    pub(in crate::remote) async fn credentials(&self) -> io::Result<Option<Credentials>> {
+        Ok(match self {
+            Self::Tls(credentials) => Some(credentials.clone()),
+            Self::UserSecret(Some(key)) => Some(Credentials::Secret(key.clone())),
+            Self::UserSecret(None) => {
+                let key = user_secret::load(IfMissing::Fail).await;
+                Some(Credentials::Secret(key.map_err(io::Error::other)?))
+            }
+            Self::Plaintext => None,
+        })
+    }
 }
 
 impl Credentials {
     fn client_config(&self) -> Arc<ClientConfig> {
         match self {
             Self::Certificate(identity) => identity.client_config(),
-            Self::PublishedKey(key, _) => Arc::clone(&key.client),
+            Self::PublishedKey(key, _) | Self::Secret(SecretKey(key)) => Arc::clone(&key.client),
         }
     }
 
     fn server_config(&self) -> Arc<ServerConfig> {
         match self {
             Self::Certificate(identity) => identity.server_config(),
-            Self::PublishedKey(key, _) => Arc::clone(&key.server),
+            Self::PublishedKey(key, _) | Self::Secret(SecretKey(key)) => Arc::clone(&key.server),
         }
     }
 
@@ -55,15 +82,27 @@ impl Credentials {
             Self::PublishedKey(_, directory) => {
                 node_key::name_verifier(&**directory, presented).await
             }
+            Self::Secret(key) => key.name_verifier(presented),
         }
+    }
+
+    /// Adds the likely cause to the `error` of a handshake, which rustls describes in terms of TLS.
+    fn explain(&self, error: io::Error) -> io::Error {
+        if !matches!(self, Self::Secret(_)) || error.kind() != io::ErrorKind::InvalidData {
+            return error;
+        }
+
+        let reason = format!(
+            "{error}; this node authenticates with a secret, and the peer may have certificates, \
+             be `insecure`, or be of a release without secrets"
+        );
+        io::Error::new(error.kind(), reason)
     }
 }
 
 /// A transport that dials over TCP.
 pub(in crate::remote) struct TcpTransport {
-    pub(in crate::remote) credentials: Option<Credentials>,
-    /// Whether non-loopback addresses may be dialed without TLS.
-    pub(in crate::remote) is_insecure: bool,
+    pub(in crate::remote) security: Security,
     pub(in crate::remote) map_address: AddressMapper,
 }
 
@@ -77,18 +116,19 @@ impl Transport for TcpTransport {
     }
 
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<OpenedStream>> {
-        let credentials = self.credentials.clone();
+        let security = self.security.clone();
         let address = address.to_owned();
-        let is_insecure = self.is_insecure;
         Box::pin(async move {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
 
-            let Some(credentials) = credentials else {
-                if !is_insecure && !stream.peer_addr()?.ip().is_loopback() {
-                    return Err(io::Error::other(TLS_REQUIRED));
-                }
+            if matches!(security, Security::UserSecret(_))
+                && !stream.peer_addr()?.ip().is_loopback()
+            {
+                return Err(io::Error::other(LOOPBACK_ONLY));
+            }
 
+            let Some(credentials) = security.credentials().await? else {
                 return Ok(plaintext_stream(stream));
             };
 
@@ -96,7 +136,8 @@ impl Transport for TcpTransport {
             let connector = TlsConnector::from(credentials.client_config());
             let stream = connector
                 .connect(TlsIdentity::placeholder_server_name(), stream)
-                .await?;
+                .await
+                .map_err(|error| credentials.explain(error))?;
 
             let (_, session) = stream.get_ref();
             let certificates = session.peer_certificates();
@@ -145,7 +186,8 @@ impl Listener for TcpAcceptor {
                 let stream = BufReader::with_capacity(READ_BUFFER_SIZE, stream);
                 let stream = TlsAcceptor::from(credentials.server_config())
                     .accept(stream)
-                    .await?;
+                    .await
+                    .map_err(|error| credentials.explain(error))?;
 
                 let (_, session) = stream.get_ref();
                 let certificates = session.peer_certificates();
