@@ -68,7 +68,17 @@ pub(crate) struct Environment {
     /// The first failure passed to `System::fail`, which marks the whole system as failed.
     pub(crate) fatal: watch_channel::Sender<Option<Failure>>,
     pub(crate) shutdown_on_fatal_error: bool,
+    pub(crate) world: World,
     pub(crate) totals: Totals,
+}
+
+/// Where a system runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum World {
+    Real,
+    /// In the test kit, whose runs depend on nothing but their seed.
+    #[cfg(feature = "testkit")]
+    Simulated,
 }
 
 /// The limits that the builder of a system sets, with their defaults.
@@ -197,6 +207,7 @@ impl Environment {
             losses: Losses::default(),
             fatal,
             shutdown_on_fatal_error: true,
+            world: World::Real,
             totals: Totals::default(),
         }
     }

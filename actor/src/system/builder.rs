@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use tokio::runtime::Handle;
 
 use super::system::System;
-use crate::environment::{DEFAULT_TIMEOUT, Environment, Limits, RuntimeChoice, WallClock};
+use crate::environment::{DEFAULT_TIMEOUT, Environment, Limits, RuntimeChoice, WallClock, World};
 use crate::process::TaskSpawner;
 use crate::supervision::Strategy;
 use crate::trace::{Propagator, Tracer};
@@ -41,6 +41,7 @@ pub struct SystemBuilder {
     strategy: Strategy,
     spawner: TaskSpawner,
     shutdown_on_fatal_error: bool,
+    world: World,
 }
 
 impl SystemBuilder {
@@ -59,7 +60,15 @@ impl SystemBuilder {
             strategy: Strategy::unlimited(),
             spawner: TaskSpawner::default(),
             shutdown_on_fatal_error: true,
+            world: World::Real,
         }
+    }
+
+    /// Marks the system as one of the test kit.
+    #[cfg(feature = "testkit")]
+    pub(crate) const fn simulated(mut self) -> Self {
+        self.world = World::Simulated;
+        self
     }
 
     /// Sets the tokio runtime that runs the actors, whichever thread spawns them. It must have its
@@ -242,6 +251,7 @@ impl SystemBuilder {
         if let Some(runtime) = &self.runtime {
             environment.runtime_choice = RuntimeChoice::Given(runtime.clone());
         }
+        environment.world = self.world;
         environment.limits = self.limits;
         environment.wall_clock = self.wall_clock;
         environment.tracer = self.tracer;

@@ -12,7 +12,7 @@ use super::builder::SystemBuilder;
 use super::root::Root;
 use crate::behavior::{Actor, BlockingActor, Context};
 use crate::dead_letters::{DeadLetterCounts, DeadLetters};
-use crate::environment::Environment;
+use crate::environment::{Environment, World};
 use crate::failure::Failure;
 use crate::pool::{SpawnPool, spawn_child_pool};
 use crate::refs::terminated;
@@ -441,6 +441,13 @@ impl System {
     #[must_use]
     pub fn wall_time(&self) -> SystemTime {
         self.environment().wall_clock.0()
+    }
+
+    /// Returns whether the test kit runs this system, so that it must not depend on its host.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_simulated(&self) -> bool {
+        self.environment().world != World::Real
     }
 
     /// Spawns a task that belongs to no actor. Unlike a task of `tokio::spawn`, it is paused and

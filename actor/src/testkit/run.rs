@@ -27,6 +27,7 @@ pub fn run<T>(seed: u64, test: impl AsyncFnOnce(System) -> T) -> T {
         bytes[..8].copy_from_slice(&seed.to_le_bytes());
         let started_at = Instant::now();
         let system = System::builder("test")
+            .simulated()
             .seed(bytes)
             .wall_clock(move || wall_time(started_at))
             .build();

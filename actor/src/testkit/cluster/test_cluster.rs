@@ -525,6 +525,7 @@ impl TestCluster {
         };
 
         let system = System::builder(name)
+            .simulated()
             .seed(seed)
             .wall_clock(wall_clock)
             .spawner(spawner)
