@@ -6,9 +6,9 @@ services:
       context: .
       additional_contexts: { greenroom: @CHECKOUT@ }
     environment:
-      # The whole configuration of the cluster. Nodes warn that this URL does not authenticate the
-      # server. Outside of one host, add `?sslmode=verify-full&sslrootcert=FILE`.
-      GREENROOM__POSTGRES__URL: postgres://postgres:development@postgres/postgres
+      # The whole configuration of the cluster. `sslmode=disable` suits a network within one host.
+      # Beyond that, use `sslmode=verify-full&sslrootcert=FILE`.
+      GREENROOM__POSTGRES__URL: postgres://postgres:development@postgres/postgres?sslmode=disable
     deploy:
       replicas: 3
     ports:

@@ -1,7 +1,6 @@
 //! [`ClusterBuilder`]: configures and starts a node.
 
 use std::ffi::OsStr;
-use std::mem::take;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fmt, fs};
@@ -17,17 +16,18 @@ use greenroom_protocols::sharding::ShardingConfig;
 use greenroom_protocols::two_phase::{self, TwoPhaseConfig};
 
 use crate::backend::storage::{self, OpenStores};
-use crate::backend::{Backend, Preparation, Providers};
+use crate::backend::{Backend, Preparation, Providers, abandoned_data};
 use crate::cluster::Cluster;
-use crate::config::{Config, TlsConfig};
+use crate::config::{Config, Password, TlsConfig};
 use crate::error::ClusterError;
 use crate::node::{LocalNode, Topology};
 
 /// A builder for a node of a [`Cluster`], created by [`Cluster::builder`].
 ///
-/// Settings apply in the order of the calls, so a later source overrides an earlier one. Errors are
-/// reported by [`start`](Self::start). The guide `docs/cluster/guide.md#configuration` lists the
-/// keys.
+/// Settings apply in the order of the calls, so a later source overrides an earlier one. The
+/// `GREENROOM__` variables of the process rank below all of them, unless you pass them to
+/// [`env`](Self::env). Errors are reported by [`start`](Self::start). The guide
+/// `docs/cluster/guide.md#configuration` lists the keys.
 ///
 /// ```no_run
 /// # async fn demo(system: greenroom::System) -> Result<(), greenroom::cluster::ClusterError> {
@@ -45,19 +45,21 @@ pub struct ClusterBuilder {
     /// The first error from a file or an environment variable.
     pub(crate) error: Option<ClusterError>,
     pub(crate) storage: Option<OpenStores>,
+    reads_process_env: bool,
     gossip: GossipConfig,
     metadata: Metadata,
     configure_node: Box<dyn FnOnce(NodeBuilder) -> NodeBuilder + Send>,
 }
 
 impl Cluster {
-    /// Returns a builder. Without any settings, it starts a cluster of one node that listens on
-    /// loopback and stores its data in `./greenroom-data`.
+    /// Returns a builder. Without any settings, it starts a cluster of one node that opens no port
+    /// and stores its data in `./greenroom-data`.
     pub fn builder() -> ClusterBuilder {
         ClusterBuilder {
             config: Config::default(),
             error: None,
             storage: None,
+            reads_process_env: true,
             gossip: GossipConfig::default(),
             metadata: Metadata::default(),
             configure_node: Box::new(|node| node),
@@ -84,8 +86,8 @@ impl ClusterBuilder {
     }
 
     /// Applies those of `variables` whose names start with `GREENROOM__`. For example,
-    /// `GREENROOM__NODE__DATA_DIR` sets `node.data_dir`. Pass [`std::env::vars_os`] to use the
-    /// environment of the process, which the builder never reads by itself.
+    /// `GREENROOM__NODE__DATA_DIR` sets `node.data_dir`. Pass [`std::env::vars_os`] to let the
+    /// environment of the process override the earlier calls.
     pub fn env<K, V>(self, variables: impl IntoIterator<Item = (K, V)>) -> Self
     where
         K: AsRef<OsStr>,
@@ -97,6 +99,21 @@ impl ClusterBuilder {
             }
             Ok(())
         })
+    }
+
+    /// Ignores the variables of the process, unless they are passed to [`env`](Self::env).
+    /// Default: they set the keys that the program does not, except in a system of the test kit.
+    pub const fn without_env(mut self) -> Self {
+        self.reads_process_env = false;
+        self
+    }
+
+    /// Applies the variables of the process, after all other sources.
+    pub(crate) fn with_process_env(self) -> Self {
+        if !self.reads_process_env {
+            return self;
+        }
+        self.apply(Config::fill_from_process_env)
     }
 
     fn apply(mut self, source: impl FnOnce(&mut Config) -> Result<(), ClusterError>) -> Self {
@@ -127,6 +144,14 @@ impl ClusterBuilder {
     pub fn cluster_id(mut self, id: u8) -> Self {
         self.config.cluster_id = id;
         self.set_by("cluster.id", "cluster_id")
+    }
+
+    /// Sets `cluster.secret`, with which nodes authenticate each other and encrypt their
+    /// connections. Whoever has it can act as any node. See [`NodeBuilder::secret`]. Default: the
+    /// secret in `~/.greenroom-secret`, for nodes on loopback.
+    pub fn secret(mut self, secret: impl Into<String>) -> Self {
+        self.config.secret = Some(Password(secret.into()));
+        self.set_by("cluster.secret", "secret")
     }
 
     /// Sets `cluster.voters`: the name and `HOST:PORT` of each node that votes in the replicated
@@ -173,8 +198,9 @@ impl ClusterBuilder {
         self.set_by("node.data_dir", "data_dir")
     }
 
-    /// Sets `node.insecure`, which allows connections to other hosts without TLS. Anyone with
-    /// network access can then read all messages and impersonate any node. Default: `false`.
+    /// Sets `node.insecure`, which turns TLS off for a node without a secret or a certificate, and
+    /// allows a database that is not authenticated. Anyone with network access can then read all
+    /// messages and impersonate any node. Default: `false`.
     pub fn insecure(mut self, insecure: bool) -> Self {
         self.config.insecure = insecure;
         self.set_by("node.insecure", "insecure")
@@ -295,12 +321,16 @@ impl ClusterBuilder {
     ///
     /// If cancelled, parts of the node may keep running until `system` shuts down.
     pub async fn start(mut self, system: &System) -> Result<Cluster, ClusterError> {
+        if !system.is_simulated() {
+            self = self.with_process_env();
+        }
+
         if let Some(error) = self.error {
             return Err(error);
         }
 
         self.config.apply_backend_defaults();
-        let origins = take(&mut self.config.origins);
+        let origins = self.config.origins.clone();
         self.start_node(system)
             .await
             .map_err(|error| origins.explain(error))
@@ -331,7 +361,7 @@ impl ClusterBuilder {
     /// If cancelled, the ID may have been raised.
     #[cfg(feature = "postgres")]
     pub async fn raise_cluster_id(self, id: u8) -> Result<(), ClusterError> {
-        self.raise_cluster_id_boxed(id).await
+        self.with_process_env().raise_cluster_id_boxed(id).await
     }
 
     #[cfg(feature = "postgres")]
@@ -351,6 +381,12 @@ impl ClusterBuilder {
             self.gossip
                 .validate()
                 .map_err(|error| ClusterError::in_section("gossip", &error))?;
+
+            if self.storage.is_none() {
+                abandoned_data::check_directory(&config)?;
+            }
+            #[cfg(feature = "postgres")]
+            abandoned_data::check_schema(&config, system).await?;
 
             let preparation = Preparation::new(&mut config).await?;
             let topology = Topology::new(&config)?;
@@ -447,6 +483,10 @@ fn node_builder(config: &Config, topology: &Topology, tls: Option<&TlsIdentity>)
         node = node.tls(identity.clone());
     }
 
+    if let Some(Password(secret)) = &config.secret {
+        node = node.secret(secret);
+    }
+
     if config.insecure {
         node = node.insecure();
     }
@@ -463,10 +503,15 @@ fn node_error(error: NodeError) -> ClusterError {
         NodeError::Insecure(address) => ClusterError::config(
             "node.listen",
             format!(
-                "{address} is not a loopback address, so it needs TLS; set `tls.certificate`, \
-                 `tls.key` and `tls.ca`, or `node.insecure` on a network that is secured otherwise"
+                "{address} is not a loopback address, so it needs TLS; give all nodes the same \
+                 `cluster.secret`, such as one from `openssl rand -hex 32`, or set \
+                 `tls.certificate`, `tls.key` and `tls.ca`, or `node.insecure` on a network that \
+                 is secured otherwise"
             ),
         ),
+        NodeError::Config(error) if error.key() == "secret" => {
+            ClusterError::config("cluster.secret", error.reason())
+        }
         NodeError::Bind { .. } => ClusterError::config(
             "node.listen",
             format!("{error}; choose an address of this host and a free port"),

@@ -83,10 +83,11 @@ impl ClusterBuilder {
         work: Work,
     ) -> BoxFuture<'static, Result<Transfer, ClusterBackupError>> {
         let file = path.clone();
-        let run = move || match (self.error, self.storage) {
+        let settings = self.with_process_env();
+        let run = move || match (settings.error, settings.storage) {
             (Some(error), _) => Err(error.into()),
             (_, Some(_)) => Err("it needs `node.data_dir` instead of a custom storage".into()),
-            (None, None) => work(&self.config, &file),
+            (None, None) => work(&settings.config, &file),
         };
 
         Box::pin(async move {

@@ -14,6 +14,7 @@
 //! [`Providers::open`] and [`Backend::start`] make them once. Components ask the [`Backend`] for
 //! what they need, and get either that or an error that names the key to set.
 
+pub(crate) mod abandoned_data;
 mod backups;
 mod checks;
 mod data_location;

@@ -244,6 +244,7 @@ async fn open_logs(
     #[cfg(feature = "etcd")]
     if config.etcd.is_enabled() {
         shared_settings::check_no_replicas(config)?;
+        super::abandoned_data::check_etcd(config, local).await?;
         let member = super::etcd::join(local, config).await?;
         if has_data_dir {
             shared_settings::record_etcd_cluster(config);

@@ -12,7 +12,7 @@ use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::path::Path;
 use std::{fs, io};
 
-use crate::config::Config;
+use crate::config::{BackendKind, Config};
 use crate::error::ClusterError;
 
 /// The file in the data directory.
@@ -25,7 +25,17 @@ const ETCD_FILE: &str = "etcd-cluster";
 pub(super) fn describe(config: &Config) -> String {
     let tls = if config.tls.is_enabled() { "on" } else { "off" };
     let lease = config.kubernetes.lease.as_deref().unwrap_or("not set");
-    format!("tls: {tls}\nkubernetes.lease: {lease}\n")
+    let is_plaintext = config.insecure
+        && config.secret.is_none()
+        && config.backend() != BackendKind::Postgres
+        && !config.tls.is_enabled();
+    let insecure = if is_plaintext {
+        "in effect"
+    } else {
+        "not in effect"
+    };
+
+    format!("tls: {tls}\nkubernetes.lease: {lease}\nnode.insecure: {insecure}\n")
 }
 
 /// Refuses the `own` settings if they differ from the `others`, which are those of `place`.

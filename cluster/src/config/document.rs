@@ -67,6 +67,7 @@ document! {
     cluster: ClusterSection {
         name: String => cluster_name = text,
         id: u32 => cluster_id = cluster_id,
+        secret: Secret => secret = |Secret(secret)| Ok(Password(secret)),
         voters: BTreeMap<String, toml::Value> => voters = voters,
         expected_voters: CountOrNames => expected_voters = CountOrNames::check,
         must_exist: bool => must_exist = Ok,
@@ -187,6 +188,17 @@ fn text(text: String) -> Result<String, String> {
 }
 
 fn path(path: String) -> Result<PathBuf, String> {
+    // A later error would quote the path.
+    if path.contains("-----BEGIN") {
+        return Err("expected the path of a file, found the contents of one".to_owned());
+    }
+
+    if path.starts_with("~/") {
+        let reason = "only a shell expands `~`; give the whole path, or start with `./~/` for a \
+                      directory of that name";
+        return Err(reason.to_owned());
+    }
+
     text(path).map(PathBuf::from)
 }
 

@@ -101,6 +101,12 @@ impl EtcdConfig {
         !self.endpoints.is_empty()
     }
 
+    /// Returns the start of all keys of `cluster`, which ends with a slash.
+    #[cfg(feature = "etcd")]
+    pub(crate) fn cluster_prefix(&self, cluster: &str) -> String {
+        format!("{}/{cluster}/", self.prefix.trim_end_matches('/'))
+    }
+
     /// Refuses keys that contradict each other or the rest of `config`.
     pub(crate) fn validate(&self, config: &Config) -> Result<(), ClusterError> {
         if self.is_enabled() && !cfg!(feature = "etcd") {

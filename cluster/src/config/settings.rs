@@ -11,13 +11,13 @@ use greenroom_protocols::two_phase::TwoPhaseConfig;
 use super::admin::AdminConfig;
 use super::discovery::DiscoveryConfig;
 use super::disk::DiskConfig;
-use super::etcd::EtcdConfig;
+use super::etcd::{EtcdConfig, Password};
 use super::expected_voters::ExpectedVoters;
 use super::health::HealthConfig;
 use super::kubernetes::KubernetesConfig;
 use super::memory::MemoryConfig;
+use super::origins::Origins;
 use super::postgres::PostgresConfig;
-use super::sources::Origins;
 use crate::error::ClusterError;
 
 /// The most shards: four for each node of the largest cluster.
@@ -60,6 +60,7 @@ pub(crate) struct Config {
     pub(crate) admin: AdminConfig,
     pub(crate) cluster_name: String,
     pub(crate) cluster_id: u8,
+    pub(crate) secret: Option<Password>,
     pub(crate) voters: Vec<(String, String)>,
     pub(crate) expected_voters: Option<ExpectedVoters>,
     pub(crate) must_exist: bool,
@@ -104,6 +105,7 @@ impl Default for Config {
             admin: AdminConfig::default(),
             cluster_name: "greenroom".to_owned(),
             cluster_id: 0,
+            secret: None,
             voters: Vec::new(),
             expected_voters: None,
             must_exist: false,
@@ -242,6 +244,12 @@ impl Config {
             let reason = "nodes find each other through PostgreSQL; remove this key, or set \
                           `cluster.expected_voters` to use Raft";
             return refuse(key, reason);
+        }
+
+        if self.secret.is_some() {
+            let reason = "nodes on PostgreSQL alone publish their own keys in the database, and \
+                          accept no secret; remove this key";
+            return refuse("cluster.secret", reason);
         }
 
         if self.tls.is_enabled() && self.node_name.is_none() {

@@ -19,4 +19,4 @@ pub(crate) use local::LocalNode;
 pub(crate) use log_id::LogId;
 pub(crate) use registry::{Check, Registry};
 pub(crate) use tasks::{SharedResult, Tasks};
-pub(crate) use topology::Topology;
+pub(crate) use topology::{DEFAULT_NAME, Topology};

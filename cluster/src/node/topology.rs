@@ -14,6 +14,9 @@ const NAME: &str = "node.name";
 const LISTEN: &str = "node.listen";
 const ADVERTISE: &str = "node.advertise";
 
+/// The name of a node that is the only voter.
+pub(crate) const DEFAULT_NAME: &str = "local";
+
 /// The longest address: a DNS name, a colon and a port.
 const MAX_ADDRESS_LEN: usize = 253 + 6;
 
@@ -52,7 +55,7 @@ impl Topology {
         let voters = parse_voters(&config.voters)?;
         let name = match &config.node_name {
             Some(name) => parse_name(NAME, name)?,
-            None if voters.is_empty() => parse_name(NAME, "local")?,
+            None if voters.is_empty() => parse_name(NAME, DEFAULT_NAME)?,
             None => {
                 let reason = "not set; give each node its own name, as listed in `cluster.voters`";
                 return Err(ClusterError::config(NAME, reason));

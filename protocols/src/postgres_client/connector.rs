@@ -81,6 +81,8 @@ impl Connector {
     }
 
     async fn connect(&self) -> Result<Connection, PostgresError> {
+        self.postgres.check_server_authentication()?;
+
         let count = self.postgres.config.get_hosts().len();
         let first = self.postgres.current.get();
         let mut untried = (0..count).map(|offset| (first + offset) % count);

@@ -57,6 +57,8 @@ pub struct Postgres {
     pub(crate) coordination: Coordination,
     /// Whether TLS is required, and checks the server's certificate.
     verifies_certificate: bool,
+    /// Whether the user has declared the network to the server as safe.
+    trusts_network: bool,
     /// Set for one of `Databases`.
     pub(crate) placement: Option<Arc<Placement>>,
 }
@@ -200,6 +202,8 @@ impl Postgres {
     /// Apart from TLS and `password_file`, the parameters are those of [`tokio_postgres::Config`].
     /// Unlike in libpq:
     ///
+    /// - A server on another host must be authenticated, with `sslmode=verify-full` and
+    ///   `sslrootcert`, or with `channel_binding=require`. `sslmode=disable` waives that.
     /// - Certificate files are read once. Restart the process after you replace them.
     /// - `prefer` does not fall back to plain text if the handshake or the login fails.
     /// - With `sslrootcert`, the server's certificate must be X.509 version 3 (otherwise
@@ -247,6 +251,7 @@ impl Postgres {
             cluster_id: 0,
             coordination: Coordination::Elsewhere,
             verifies_certificate: has_roots && mode == SslMode::Require,
+            trusts_network: mode == SslMode::Disable,
             placement: None,
         })
     }
@@ -261,7 +266,7 @@ impl Postgres {
     /// ```
     /// # use greenroom::postgres::{Postgres, PostgresError};
     /// # async fn fetch_token(_host: String) -> std::io::Result<String> { Ok(String::new()) }
-    /// let postgres = Postgres::new("postgres://shop@db/shop?sslmode=require")?
+    /// let postgres = Postgres::new("postgres://shop@db/shop?sslrootcert=system")?
     ///     .password_with(async |host| Ok(fetch_token(host).await?));
     /// # Ok::<_, PostgresError>(())
     /// ```
@@ -332,11 +337,32 @@ impl Postgres {
         servers
     }
 
-    /// Returns whether nobody on the network can pose as the server.
-    pub(crate) fn is_server_authenticated(&self) -> bool {
-        self.verifies_certificate
-            || self.config.get_channel_binding() == ChannelBinding::Require
-            || self.remote_servers().is_empty()
+    /// Allows a server that is not authenticated, as `node.insecure` does.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn trusting_network(mut self) -> Self {
+        self.trusts_network = true;
+        self
+    }
+
+    /// Fails if someone on the network could pose as the server, unless the user has accepted that.
+    #[doc(hidden)]
+    pub fn check_server_authentication(&self) -> Result<(), PostgresError> {
+        let binds_channel = self.config.get_channel_binding() == ChannelBinding::Require;
+        if self.verifies_certificate || binds_channel || self.trusts_network {
+            return Ok(());
+        }
+
+        // The host is not quoted, because in a malformed URL it can be a part of the password.
+        if self.remote_servers().is_empty() {
+            return Ok(());
+        }
+        Err(PostgresError::config(
+            "the URL does not authenticate a server on another host, so whoever intercepts the \
+             connection can read and change all data; add `sslmode=verify-full` and `sslrootcert`, \
+             or `channel_binding=require`, or on a network that is secured otherwise, \
+             `sslmode=disable`",
+        ))
     }
 
     /// Lifts the [`reconnect_timeout`](Self::reconnect_timeout), which users cannot do.

@@ -19,6 +19,7 @@ mod nodes;
 #[cfg(feature = "long")]
 mod operations;
 mod orders;
+mod program;
 #[cfg(feature = "long")]
 mod recipes;
 mod releases;

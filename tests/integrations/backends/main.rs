@@ -33,6 +33,10 @@ mod postgres;
 #[cfg(unix)]
 mod postgres_alone;
 #[cfg(unix)]
+#[allow(dead_code, reason = "shared with another test target")]
+#[path = "../../cluster/cluster/program.rs"]
+mod program;
+#[cfg(unix)]
 mod projections;
 mod settings;
 #[allow(dead_code, reason = "shared with another test target")]
@@ -41,5 +45,7 @@ mod shop;
 #[cfg(unix)]
 mod takeover;
 mod traces;
+#[cfg(unix)]
+mod variables;
 #[cfg(unix)]
 mod views;

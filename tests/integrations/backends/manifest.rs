@@ -9,7 +9,6 @@ use futures::future::join_all;
 use greenroom::cluster::Cluster;
 use greenroom_support::kubernetes::Server;
 use greenroom_support::wait::eventually;
-use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use serde_json::{Value, json};
 
 use crate::shop::{add, counters, get, start, stop, wait_until_ready};
@@ -47,23 +46,12 @@ async fn apply(server: &Server, file: &str) -> BTreeMap<String, Value> {
     objects
 }
 
-/// Writes the files of the two Secrets in `deploy/README.md`.
-fn write_secret(secret: &str, directory: &Path, pod: &str, ca: &(String, Issuer<'_, KeyPair>)) {
-    let key = KeyPair::generate().expect("generate a key");
-    let params = CertificateParams::new([pod.to_owned()]).expect("a valid name");
-    let certificate = params.signed_by(&key, &ca.1).expect("sign");
-    let files = match secret {
-        "shop-admin" => vec![("token".to_owned(), "0f".repeat(32))],
-        "shop-tls" => vec![
-            ("ca.pem".to_owned(), ca.0.clone()),
-            (format!("{pod}.pem"), certificate.pem()),
-            (format!("{pod}.key"), key.serialize_pem()),
-        ],
-        _ => panic!("unknown Secret {secret}"),
-    };
-
-    for (name, content) in files {
-        fs::write(directory.join(name), content).expect("write the Secret");
+/// Returns the value of the `key` in one of the Secrets in `deploy/README.md`.
+fn secret_value(secret: &str, key: &str) -> String {
+    match (secret, key) {
+        ("shop-admin", "token") => "0f".repeat(32) + "\n",
+        ("shop-nodes", "secret") => "a7".repeat(32) + "\n",
+        _ => panic!("no key {key} in the Secret {secret}"),
     }
 }
 
@@ -78,7 +66,6 @@ fn text(value: &Value) -> &str {
 struct Kubelet {
     server: Server,
     objects: BTreeMap<String, Value>,
-    ca: (String, Issuer<'static, KeyPair>),
     root: tempfile::TempDir,
     /// Replaces the port 7000.
     port: u16,
@@ -130,7 +117,8 @@ impl Kubelet {
 
             for volume in items(&spec["volumes"]).filter(|volume| volume["name"] == mount["name"]) {
                 if let Some(secret) = volume["secret"]["secretName"].as_str() {
-                    write_secret(secret, directory.as_ref(), name, &self.ca);
+                    let path = Path::new(&directory).join("token");
+                    fs::write(path, secret_value(secret, "token")).expect("write the Secret");
                     continue;
                 }
 
@@ -146,9 +134,11 @@ impl Kubelet {
 
         let mut env = BTreeMap::<&str, String>::new();
         for variable in items(&container["env"]) {
+            let secret = &variable["valueFrom"]["secretKeyRef"];
             let value = match variable["valueFrom"]["fieldRef"]["fieldPath"].as_str() {
                 Some("metadata.name") => name.to_owned(),
                 Some("status.podIP") => ip.to_owned(),
+                _ if !secret.is_null() => secret_value(text(&secret["name"]), text(&secret["key"])),
                 _ => relocate(text(&variable["value"])),
             };
             let expand = |value: String, (name, known): (&&str, &String)| {
@@ -171,16 +161,10 @@ impl Kubelet {
 #[ignore = "requires kube-apiserver"]
 async fn stateful_set_is_accepted_and_its_pods_form_a_cluster() {
     let server = Server::start().await;
-    let key = KeyPair::generate().unwrap();
-    let mut ca = CertificateParams::default();
-    ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    ca.distinguished_name.push(rcgen::DnType::CommonName, "CA");
-
     let port = TcpListener::bind("0.0.0.0:0").unwrap().local_addr();
     let kubelet = Kubelet {
         objects: apply(&server, "deploy/kubernetes.yaml").await,
         server,
-        ca: (ca.self_signed(&key).unwrap().pem(), Issuer::new(ca, key)),
         root: tempfile::tempdir().unwrap(),
         port: port.unwrap().port(),
     };

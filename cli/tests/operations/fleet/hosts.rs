@@ -101,7 +101,7 @@ impl Fleet {
         let [first, second] = POOLER_PORTS;
         let url = format!(
             "postgres://greenroom@{pooler}:{first},{pooler}:{second}/postgres?\
-             target_session_attrs=primary"
+             target_session_attrs=primary&sslmode=disable"
         );
 
         let mut command = self.namespaces.command(host, &program("test_node"));

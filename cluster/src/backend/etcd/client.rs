@@ -52,7 +52,7 @@ impl Client {
 
         Ok(Self {
             config: config.clone(),
-            prefix: format!("{}/{cluster}/", config.prefix.trim_end_matches('/')),
+            prefix: config.cluster_prefix(cluster),
             generation: AtomicUsize::new(0),
             connection: Mutex::default(),
             highest_revision: AtomicI64::new(0),

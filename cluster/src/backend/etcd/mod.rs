@@ -22,4 +22,4 @@ mod session;
 mod settings;
 mod store;
 
-pub(super) use session::join;
+pub(super) use session::{has_data_of, join};

@@ -24,7 +24,7 @@ use crate::backend::external::{
     Candidates, Exit, LEASE_SAFETY_FACTOR, Member, Round, Session, delay_start,
 };
 use crate::backend::shared_settings;
-use crate::config::Config;
+use crate::config::{Config, EtcdConfig};
 use crate::error::ClusterError;
 use crate::node::LocalNode;
 
@@ -102,6 +102,25 @@ pub(in crate::backend) async fn join(
     };
 
     Member::join(local, etcd, candidates, session).await
+}
+
+/// Returns whether `etcd` has a cluster named `cluster` that this node may have been a part of.
+pub(in crate::backend) async fn has_data_of(
+    etcd: &EtcdConfig,
+    cluster: &str,
+    local: &LocalNode,
+) -> Result<bool, ClusterError> {
+    let client = Client::new(etcd, cluster)?;
+
+    let mut outage = None;
+    loop {
+        match Settings::exist(&client).await {
+            Ok(exists) => return Ok(exists),
+            // The node can have stored nothing under keys that it may not read.
+            Err(error) if EtcdSession::refusal(&error).is_some() => return Ok(false),
+            Err(error) => delay_start::<EtcdSession>(local, &error, &mut outage).await?,
+        }
+    }
 }
 
 impl Session for EtcdSession {

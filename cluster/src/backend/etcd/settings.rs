@@ -42,6 +42,12 @@ impl Settings {
         })
     }
 
+    /// Returns whether any node has stored its settings.
+    pub(super) async fn exist(client: &Client) -> Result<bool, StoreError> {
+        let (_, revision) = read(client).await?;
+        Ok(revision != 0)
+    }
+
     /// Stores these settings, or checks them against the stored ones. Only retry an outer error.
     pub(super) async fn join(
         self,

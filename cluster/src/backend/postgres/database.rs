@@ -39,8 +39,8 @@ pub(crate) struct Database {
     last_commit: Arc<Mutex<Option<Instant>>>,
 }
 
-fn schema(config: &Config) -> String {
-    format!("{SCHEMA_PREFIX}{}", config.cluster_name)
+pub(in crate::backend) fn schema(cluster_name: &str) -> String {
+    format!("{SCHEMA_PREFIX}{cluster_name}")
 }
 
 /// Returns each configured database with the cluster's schema, and its shards.
@@ -54,22 +54,28 @@ pub(in crate::backend) fn list(
     }
 
     let shard_count = config.sharding.values().shard_count;
-    let schema = schema(config);
+    let schema = schema(&config.cluster_name);
     let is_alone = config.backend() == BackendKind::Postgres;
     let select = |(database, shards): (Postgres, ShardRange)| {
-        let database = database.schema(&schema).cluster_id(config.cluster_id);
-        if is_alone && shards.first() == 0 {
-            return (ClusterTables::host(database), shards);
+        let mut database = database.schema(&schema).cluster_id(config.cluster_id);
+        if config.insecure {
+            database = database.trusting_network();
         }
-        (database, shards)
+
+        // A node starts although one of several databases fails, so connecting is too late.
+        if let Err(error) = database.check_server_authentication() {
+            let reason = format!("{error}, or set `node.insecure`");
+            return Err(ClusterError::config(config.postgres.key(), reason));
+        }
+
+        if is_alone && shards.first() == 0 {
+            database = ClusterTables::host(database);
+        }
+        Ok((database, shards))
     };
 
-    Ok(config
-        .postgres
-        .list(shard_count)
-        .into_iter()
-        .map(select)
-        .collect())
+    let databases = config.postgres.list(shard_count);
+    databases.into_iter().map(select).collect()
 }
 
 /// Adds the key and a remedy to an `error` with which a database could not be opened.
@@ -89,7 +95,7 @@ pub(super) fn explain(config: &Config, error: &PostgresError) -> ClusterError {
     let remedy = format!(
         "check that the server runs, and that the role may log in and may create or use the schema \
          {:?}",
-        schema(config)
+        schema(&config.cluster_name)
     );
     ClusterError::config(key, format!("{error}; {remedy}"))
 }
@@ -124,7 +130,7 @@ impl Database {
         Ok(Some(Arc::new(Self {
             journals,
             databases,
-            schema: schema(config),
+            schema: schema(&config.cluster_name),
             key: config.postgres.key(),
             last_commit: Arc::default(),
         })))

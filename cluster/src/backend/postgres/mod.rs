@@ -21,7 +21,7 @@ mod preparation;
 mod session;
 mod view;
 
-pub(super) use database::{Database, list};
-pub(super) use preparation::check_kind;
+pub(super) use database::{Database, list, schema};
 pub(crate) use preparation::{Prepared, raise_cluster_id};
+pub(super) use preparation::{check_kind, has_data_of};
 pub(super) use session::join;

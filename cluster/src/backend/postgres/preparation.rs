@@ -60,7 +60,6 @@ impl Prepared {
         let key = if config.tls.is_enabled() {
             None
         } else {
-            warn_unless_authenticated(&postgres);
             let key = NodeKey::generate();
             Some(key.map_err(|error| ClusterError::start("the node", error))?)
         };
@@ -92,6 +91,21 @@ pub(in crate::backend) async fn check_kind(config: &Config) -> Result<(), Cluste
         Err(error @ PostgresError::Mismatch(_)) => Err(explain(config, &error)),
         // Opening the databases reports any other error.
         _ => Ok(()),
+    }
+}
+
+/// Returns whether the database has a cluster named `cluster` that may be that of `system`.
+pub(in crate::backend) async fn has_data_of(
+    config: &Config,
+    cluster: &str,
+    system: &greenroom::System,
+) -> Result<bool, ClusterError> {
+    let _ = system;
+    let postgres = first_database(config)?.schema(&super::schema(cluster));
+    match within(ClusterTables::inspect(&postgres)).await {
+        Ok(state) => Ok(state.is_some()),
+        Err(PostgresError::Mismatch(_)) => Ok(true),
+        Err(error) => Err(explain(config, &error)),
     }
 }
 
@@ -150,16 +164,6 @@ fn cluster_id(config: &Config, state: Option<ClusterState>) -> Result<u8, Cluste
              N`, where N is above {stored} and above the ID of every earlier recovery"
         ),
     ))
-}
-
-fn warn_unless_authenticated(postgres: &Postgres) {
-    if !ClusterTables::is_server_authenticated(postgres) {
-        tracing::warn!(
-            "the connection to PostgreSQL does not authenticate the server, so whoever can \
-             intercept it can join the cluster; add `sslmode=verify-full` and `sslrootcert`, or \
-             `channel_binding=require`, to the URL"
-        );
-    }
 }
 
 /// Fills in the address of this host, unless the configuration has a specific one.

@@ -198,12 +198,6 @@ impl ClusterTables {
         postgres.remote_servers()
     }
 
-    /// Returns whether nobody on the network can pose as the server of `postgres`.
-    #[must_use]
-    pub fn is_server_authenticated(postgres: &Postgres) -> bool {
-        postgres.is_server_authenticated()
-    }
-
     /// Reads the state of the cluster without changing anything. Returns `None` if the schema is
     /// empty, or `postgres` is no [host](Self::host). It has no time limit.
     ///

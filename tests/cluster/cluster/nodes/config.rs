@@ -27,8 +27,9 @@ async fn later_sources_override_earlier_ones() {
         ("GREENROOM__NODE__NAME", "from-env"),
         ("GREENROOM__SHARDING__SHARD_COUNT", "16"),
         ("GREENROOM__RAFT__ELECTION_TIMEOUT_MAX", "1s 500ms"),
-        // Kubernetes sets this for a service named `greenroom-cluster`.
+        // Kubernetes sets these for the services `greenroom-cluster` and `greenroom-discovery`.
         ("GREENROOM_CLUSTER_PORT", "tcp://10.0.0.1:7000"),
+        ("GREENROOM_DISCOVERY_PORT", "tcp://10.0.0.1:7000"),
         ("PATH", "/bin"),
     ];
 
@@ -124,7 +125,7 @@ const BAD_TOML: &[(&str, &[&str])] = &[
     ),
     (
         "node.listen = '192.0.2.1:7000'",
-        &["`node.listen`", "needs TLS", "`node.insecure`"],
+        &["`node.listen`", "`cluster.secret`", "`node.insecure`"],
     ),
     (
         "cluster.expected_voters = 4",
@@ -207,7 +208,15 @@ async fn bad_environment_is_refused_with_the_variable() {
     for (name, value, expected) in [
         ("GREENROOM__NODE__NAM", "n1", "`node.nam`: unknown field"),
         ("GREENROOM__NODE_NAME", "n1", "to GREENROOM__NODE__NAME"),
+        ("greenroom__node__name", "n1", "to GREENROOM__NODE__NAME"),
+        ("GREENROOM_DISCOVERY_PORT", "7000", "rename it"),
         ("GREENROOM__NODE__NAME", "", "not empty"),
+        (
+            "GREENROOM__NODE__DATA_DIR",
+            "~/data",
+            "only a shell expands",
+        ),
+        ("GREENROOM__ETCD__KEY", "-----BEGIN", "found the contents"),
         ("GREENROOM__NODE__INSECURE", "1", "expected true or false"),
         ("GREENROOM__CLUSTER__VOTERS", "a:1,b:1", "NAME=HOST:PORT"),
         (

@@ -13,7 +13,10 @@ mod metrics;
 mod recovery;
 #[cfg(feature = "long")]
 mod scaling;
+#[cfg(unix)]
+mod secret;
 mod seeds;
 mod spiffe;
 mod tasks;
+mod variables;
 mod voters;

@@ -14,7 +14,7 @@ use greenroom_support::wait::eventually;
 use tracing::Level;
 
 use super::{SCHEMA, node, server};
-use crate::shop::{start, stop, wait_until_ready};
+use crate::shop::{refusal, start, stop, wait_until_ready};
 
 /// What a reader of a dump knows: that the member's key is the member's.
 struct Dump(NodeName);
@@ -62,6 +62,13 @@ async fn stranger_and_removed_member_are_refused() {
     let plain = Node::builder("plain", "127.0.0.1:0").insecure();
     let plain = plain.start(&System::new("plain")).await.unwrap();
     assert!(plain.connect(&address).await.is_err());
+
+    let same_user = Node::builder("same-user", "127.0.0.1:0");
+    let same_user = same_user.start(&System::new("same-user")).await.unwrap();
+    assert!(same_user.connect(&address).await.is_err());
+
+    let with_secret = node(&server.connection_string()).secret("7".repeat(32));
+    assert!(refusal(with_secret).await.contains("accept no secret"));
 
     // The same key works once it is published, but only under its own name.
     let guest = outsider("guest", &key, &member).await;
