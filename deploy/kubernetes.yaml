@@ -57,9 +57,6 @@ data:
     listen = "0.0.0.0:7000"
     data_dir = "/var/lib/shop"
 
-    [tls]
-    ca = "/run/shop/tls/ca.pem"
-
     # Reachable with `kubectl exec` and `kubectl port-forward` only.
     [admin]
     listen = "127.0.0.1:7100"
@@ -125,6 +122,8 @@ spec:
         runAsUser: 10001
         runAsGroup: 10001
         fsGroup: 10001
+        # Otherwise each start gives the group access to all data files.
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
       topologySpreadConstraints:
         - maxSkew: 1
@@ -145,8 +144,8 @@ spec:
             - { name: GREENROOM__NODE__NAME, value: "$(POD_NAME)" }
             # With IPv6, use "[$(POD_IP)]:7000", and "[::]" instead of "0.0.0.0" to listen.
             - { name: GREENROOM__NODE__ADVERTISE, value: "$(POD_IP):7000" }
-            - { name: GREENROOM__TLS__CERTIFICATE, value: "/run/shop/tls/$(POD_NAME).pem" }
-            - { name: GREENROOM__TLS__KEY, value: "/run/shop/tls/$(POD_NAME).key" }
+            - name: GREENROOM__CLUSTER__SECRET
+              valueFrom: { secretKeyRef: { name: shop-nodes, key: secret } }
           ports:
             - { name: cluster, containerPort: 7000 }
             - { name: http, containerPort: 8080 }
@@ -175,19 +174,15 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
-          # No `subPath`, which would keep renewed certificates from reaching the node.
           volumeMounts:
             - { name: data, mountPath: /var/lib/shop }
             - { name: config, mountPath: /etc/shop, readOnly: true }
-            - { name: tls, mountPath: /run/shop/tls, readOnly: true }
             - { name: admin, mountPath: /run/shop/admin, readOnly: true }
       volumes:
         - name: config
           configMap: { name: shop }
-        - name: tls
-          secret: { secretName: shop-tls }
         - name: admin
-          secret: { secretName: shop-admin }
+          secret: { secretName: shop-admin, defaultMode: 0440 }
   volumeClaimTemplates:
     - metadata:
         name: data
