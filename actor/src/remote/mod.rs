@@ -47,6 +47,8 @@ pub(crate) use transport::memory::LinkModel;
 #[cfg(feature = "testkit")]
 #[doc(hidden)]
 pub use transport::memory::MemoryNetwork;
+#[doc(hidden)]
+pub use transport::pem;
 
 #[cfg(all(test, not(greenroom_loom)))]
 mod tests;

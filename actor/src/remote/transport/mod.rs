@@ -5,6 +5,7 @@ mod certificate_name;
 pub(super) mod memory;
 mod node_key;
 pub(super) mod secret;
+pub mod pem;
 pub(super) mod tcp;
 #[cfg(any(test, feature = "test-ca"))]
 mod test_ca;

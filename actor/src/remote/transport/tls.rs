@@ -16,8 +16,7 @@ use tokio_rustls::rustls::client::danger::{
 };
 use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
 use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls13_signature};
-use tokio_rustls::rustls::pki_types::pem::PemObject as _;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use tokio_rustls::rustls::version::TLS13;
@@ -30,6 +29,7 @@ use x509_cert::der::Decode as _;
 
 use super::NameVerifier;
 use super::certificate_name::{CertificateName, validate_spiffe_template};
+use super::pem::{self, PemError};
 use crate::config_error::ConfigError;
 use crate::sync::Mutex;
 
@@ -82,7 +82,8 @@ struct TlsConfigs {
     client_verifier: Arc<dyn ClientCertVerifier>,
 }
 
-/// An error from creating or rotating a [`TlsIdentity`].
+/// An error from creating or rotating a [`TlsIdentity`]. It contains no part of a private key, so
+/// it is safe to log.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum IdentityError {
@@ -91,7 +92,7 @@ pub enum IdentityError {
     Pem {
         /// The input that failed to parse: `certificate`, `key` or `CA`.
         input: &'static str,
-        /// The underlying parse error.
+        /// The cause, such as lost line breaks, with its remedy.
         #[source]
         error: Box<dyn std::error::Error + Send + Sync>,
     },
@@ -107,7 +108,7 @@ pub enum IdentityError {
     /// A file could not be read.
     #[error("failed to read {}: {error}", path.display())]
     Read {
-        /// The path of the file.
+        /// The path of the file, or a placeholder if the text of a key was given as the path.
         path: PathBuf,
         /// The underlying I/O error.
         #[source]
@@ -133,17 +134,18 @@ impl TlsIdentity {
         key: impl AsRef<[u8]>,
         ca_certificates: impl AsRef<[u8]>,
     ) -> Result<Self, IdentityError> {
-        let chain = parse_certificates("certificate", certificate.as_ref())?;
-        let key =
-            PrivateKeyDer::from_pem_slice(key.as_ref()).map_err(|error| IdentityError::Pem {
-                input: "key",
-                error: error.into(),
-            })?;
+        let chain = pem::certificates(certificate.as_ref())
+            .map_err(|error| pem_error("certificate", error))?;
+        let key = pem::private_key(key.as_ref()).map_err(|error| pem_error("key", error))?;
+        let authorities =
+            pem::certificates(ca_certificates.as_ref()).map_err(|error| pem_error("CA", error))?;
 
         let invalid = |error: rustls::Error| IdentityError::InvalidCertificateOrKey(error.into());
         let mut roots = RootCertStore::empty();
-        for root in parse_certificates("CA", ca_certificates.as_ref())? {
-            roots.add(root).map_err(invalid)?;
+        for root in authorities {
+            roots
+                .add(root)
+                .map_err(|error| IdentityError::InvalidCa(error.into()))?;
         }
 
         let roots = Arc::new(roots);
@@ -343,18 +345,13 @@ impl fmt::Debug for TlsIdentity {
     }
 }
 
-fn parse_certificates(
-    input: &'static str,
-    pem: &[u8],
-) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
-    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    match parsed {
-        Ok(certificates) if certificates.is_empty() => Err(IdentityError::NoCertificate(input)),
-        Ok(certificates) => Ok(certificates),
-        Err(error) => Err(IdentityError::Pem {
+fn pem_error(input: &'static str, error: PemError) -> IdentityError {
+    match error {
+        PemError::NoCertificate => IdentityError::NoCertificate(input),
+        error => IdentityError::Pem {
             input,
             error: error.into(),
-        }),
+        },
     }
 }
 

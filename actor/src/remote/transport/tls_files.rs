@@ -7,10 +7,8 @@
 //! directory. Refused files are validated again at each poll, because a certificate from a CA whose
 //! clock is ahead becomes valid without changing.
 
-use std::fs::{self, File};
 use std::future::pending;
-use std::io::{self, Read as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,10 +17,7 @@ use greenroom_resilience::unstable::WarningLimiter;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::{IdentityError, TlsIdentity};
-
-/// The maximum size of a PEM file. A bundle of all public CAs takes about a quarter of it.
-const MAX_FILE_SIZE: u64 = 1 << 20;
+use super::{IdentityError, TlsIdentity, pem};
 
 impl TlsIdentity {
     /// Creates an identity from PEM files, with the contents described in
@@ -111,27 +106,11 @@ impl TlsIdentity {
 
 fn load(files: &[PathBuf; 3]) -> Result<TlsIdentity, IdentityError> {
     let [certificate, key, ca_certificates] = files.each_ref().map(|path| {
-        read(path).map_err(|error| IdentityError::Read {
-            path: path.clone(),
+        pem::read(path).map_err(|error| IdentityError::Read {
+            path: pem::printable_path(path).to_owned(),
             error,
         })
     });
 
     TlsIdentity::from_pem(certificate?, key?, ca_certificates?)
-}
-
-fn read(path: &Path) -> io::Result<Vec<u8>> {
-    // Opening a named pipe could block forever.
-    if !fs::metadata(path)?.is_file() {
-        return Err(io::Error::other("not a regular file"));
-    }
-
-    let mut contents = Vec::new();
-    let mut file = File::open(path)?.take(MAX_FILE_SIZE + 1);
-    let len = file.read_to_end(&mut contents)?;
-    if len as u64 > MAX_FILE_SIZE {
-        return Err(io::Error::other("the file is larger than 1 MiB"));
-    }
-
-    Ok(contents)
 }

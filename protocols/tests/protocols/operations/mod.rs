@@ -3,4 +3,5 @@
 mod addresses;
 #[cfg(unix)]
 mod certificates;
+mod pem_files;
 mod warnings;
