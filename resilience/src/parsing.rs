@@ -16,6 +16,9 @@ const MAX_DURATION_DIGITS: usize = 10;
 /// The maximum nesting of inline tables and arrays in TOML. A valid file needs at most 4 levels.
 pub const MAX_NESTING: u32 = 8;
 
+/// The remedy for a file that is not valid UTF-8.
+pub const SAVE_AS_UTF8: &str = "save the file as UTF-8, not as UTF-16 or in a Windows code page";
+
 /// The names that serde and toml give to expected types, and their names in the documentation.
 const TYPE_NAMES: [(&str, &str); 6] = [
     ("expected u32", "expected an integer from 0 to 4294967295"),
@@ -39,7 +42,8 @@ pub fn rename_types(message: &str) -> String {
     message
 }
 
-/// Parses a duration with units, such as `1h 30m`. Returns `None` if it is malformed or too long.
+/// Parses a duration with units, such as `1h 30m`. Returns `None` if it is malformed, too long or
+/// [ambiguous](duration_ambiguity).
 #[must_use]
 pub fn duration(text: &str) -> Option<Duration> {
     let digits = |number: &str| number.bytes().filter(u8::is_ascii_digit).count();
@@ -48,7 +52,66 @@ pub fn duration(text: &str) -> Option<Duration> {
         return None;
     }
 
+    if duration_ambiguity(text).is_some() {
+        return None;
+    }
+
     humantime::parse_duration(text).ok()
+}
+
+/// Returns the reason and the remedy if humantime may read `text` as another duration than its
+/// author means.
+#[must_use]
+pub fn duration_ambiguity(text: &str) -> Option<&'static str> {
+    let is_numeric = |character: char| character.is_ascii_digit() || character == '.';
+    let mut units = text.split(|character: char| !character.is_alphabetic());
+
+    // humantime ignores the spaces in a number, so `1 30m` would be 130 minutes.
+    let mut adjacent_words = text.split_whitespace().zip(text.split_whitespace().skip(1));
+    let has_split_number = adjacent_words
+        .any(|(first, second)| first.ends_with(is_numeric) && second.starts_with(is_numeric));
+
+    if units.any(|unit| unit == "M") {
+        Some(r#"the unit "M" is ambiguous; write "m" for minutes, or "months""#)
+    } else if has_split_number {
+        Some(r#"a number has no unit; write "1h 30m" or "1500ms", not "1 30m" or "1 500ms""#)
+    } else {
+        None
+    }
+}
+
+/// Removes the byte order mark with which editors on Windows start a UTF-8 file.
+#[must_use]
+pub fn without_bom(text: &str) -> &str {
+    text.strip_prefix('\u{feff}').unwrap_or(text)
+}
+
+/// Returns the `message` of a syntax error in `line` of `text`, counted from 1. Adds the likely
+/// cause if that is a character that an editor has inserted, and does not show as such.
+#[must_use]
+pub fn explain_syntax_error(message: &str, text: &str, line: usize) -> String {
+    let line = without_bom(text)
+        .lines()
+        .nth(line.saturating_sub(1))
+        .unwrap_or_default();
+    let code = line.split('#').next().unwrap_or_default();
+
+    let cause = code.chars().find_map(|character| match character {
+        '\0' => Some("the file seems to be UTF-16; save it as UTF-8"),
+        '‘'..='‟' | '«' | '»' => Some("the line has typographic quotes; use straight ones"),
+        '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => {
+            Some("the line has an invisible character; type it again")
+        }
+        _ if character.is_whitespace() && !character.is_ascii() => {
+            Some("the line has a non-breaking or other special space; use an ordinary one")
+        }
+        _ => None,
+    });
+
+    match cause {
+        Some(cause) => format!("{message} ({cause})"),
+        None => message.to_owned(),
+    }
 }
 
 /// Returns the byte offset at which TOML `text` exceeds [`MAX_NESTING`], if it does. Other syntax

@@ -11,5 +11,8 @@ pub use crate::warning_limiter::WarningLimiter;
 /// The limits on configuration text.
 #[cfg(feature = "parsing")]
 pub mod parsing {
-    pub use crate::parsing::{MAX_NESTING, duration, excessive_nesting, rename_types};
+    pub use crate::parsing::{
+        MAX_NESTING, SAVE_AS_UTF8, duration, duration_ambiguity, excessive_nesting,
+        explain_syntax_error, rename_types, without_bom,
+    };
 }

@@ -7,6 +7,7 @@ use thiserror::Error;
 
 use super::diagnostic::Diagnostic;
 use super::read_file::MAX_FILE_SIZE;
+use crate::parsing::SAVE_AS_UTF8;
 
 /// The error for a configuration file that could not be loaded. The registry is unchanged.
 #[derive(Debug, Error)]
@@ -42,7 +43,7 @@ pub enum ConfigFileError {
         file: Arc<str>,
     },
     /// The file is not valid UTF-8.
-    #[error("{file}: invalid UTF-8 at byte offset {valid_up_to}")]
+    #[error("{file}: invalid UTF-8 at byte offset {valid_up_to}; {SAVE_AS_UTF8}")]
     InvalidUtf8 {
         /// The name of the configuration file that is not valid UTF-8.
         file: Arc<str>,

@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use serde_path_to_error::{Deserializer, Track};
 
 use super::diagnostic::Diagnostic;
-use crate::parsing::{MAX_NESTING, excessive_nesting, rename_types};
+use crate::parsing::{MAX_NESTING, excessive_nesting, explain_syntax_error, rename_types};
 
 /// The syntax of a configuration file.
 #[derive(Debug, Clone, Copy)]
@@ -42,9 +42,15 @@ impl Format {
             let path = track.path().to_string();
             // The root is displayed as `.`, and a key that could not be parsed as `?`.
             let path = path.trim_end_matches(['.', '?']);
+
+            let mut message = rename_types(&message);
+            if let Some((line, _)) = location {
+                message = explain_syntax_error(&message, text, line);
+            }
+
             Diagnostic {
                 location,
-                ..Diagnostic::new(file, path, &rename_types(&message))
+                ..Diagnostic::new(file, path, &message)
             }
         })
     }

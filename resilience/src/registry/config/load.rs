@@ -12,6 +12,7 @@ use super::read_file;
 use super::watcher::ConfigWatcher;
 use crate::classification::Classification;
 use crate::error_classifiers::from_predicate;
+use crate::parsing::without_bom;
 use crate::pipeline::Pipeline;
 use crate::registry::Registry;
 use crate::registry::registry::{Entry, Shared};
@@ -101,6 +102,7 @@ impl Registry {
             return Err(ConfigFileError::TooLarge { file });
         }
 
+        let text = without_bom(text);
         if text.trim().is_empty() {
             return Err(ConfigFileError::Empty { file });
         }

@@ -5,6 +5,8 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 use serde::de::value::{self, MapAccessDeserializer};
+
+use crate::parsing;
 use serde::de::{Error, IntoDeserializer, MapAccess, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer};
 
@@ -16,7 +18,7 @@ pub(in crate::registry::config) struct HumanDuration(Duration);
 
 impl HumanDuration {
     pub(in crate::registry::config) fn parse(text: &str) -> Option<Self> {
-        crate::parsing::duration(text).map(Self)
+        parsing::duration(text).map(Self)
     }
 }
 
@@ -42,6 +44,10 @@ impl Visitor<'_> for DurationVisitor {
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<HumanDuration, E> {
+        if let Some(ambiguity) = parsing::duration_ambiguity(text) {
+            return Err(E::custom(ambiguity));
+        }
+
         HumanDuration::parse(text).ok_or_else(|| E::invalid_value(Unexpected::Str(text), &self))
     }
 }
@@ -127,6 +133,12 @@ impl<'de, A: Deserialize<'de>, B: Deserialize<'de> + Scalar> Visitor<'de> for Or
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<Self::Value, E> {
+        // This says more than a list of the two forms, if one of them is a duration.
+        let takes_duration = either_form::<A, B, E>("1s").is_ok();
+        if takes_duration && let Some(ambiguity) = parsing::duration_ambiguity(text) {
+            return Err(E::custom(ambiguity));
+        }
+
         either_form(text)
     }
 

@@ -7,6 +7,7 @@ mod inheritance;
 mod reload;
 mod schema;
 mod settings;
+mod spellings;
 mod syntax;
 mod watcher;
 
