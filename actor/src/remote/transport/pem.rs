@@ -22,7 +22,7 @@ const BEGIN_CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----";
 const KEY_LABELS: [&str; 3] = ["PRIVATE KEY", "EC PRIVATE KEY", "RSA PRIVATE KEY"];
 
 /// The first byte of a key or a certificate in DER.
-const DER_SEQUENCE: u8 = 0x30;
+const DER_SEQUENCE: &[u8] = &[0x30];
 
 /// The length of a line of PEM, and of the shortest key in base64.
 const BASE64_LINE: usize = 64;
@@ -192,7 +192,7 @@ fn layout_error(pem: &[u8]) -> Option<PemError> {
         let is_truncated = text.matches(BEGIN).count() > text.matches(END).count();
         let line_error = uncommented_lines(&text).find_map(marker_error);
         line_error.or_else(|| is_truncated.then_some(PemError::Truncated))
-    } else if pem[0] == DER_SEQUENCE && str::from_utf8(pem).is_err() {
+    } else if pem.starts_with(DER_SEQUENCE) && str::from_utf8(pem).is_err() {
         Some(PemError::Binary)
     } else if text.contains(BEGIN_IN_BASE64) {
         Some(PemError::Base64)
