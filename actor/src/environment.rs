@@ -6,6 +6,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
+use greenroom_resilience::logging;
 use rand_chacha::ChaCha12Rng;
 use rand_core::{Rng, SeedableRng};
 use tokio::runtime::Handle;
@@ -255,7 +256,7 @@ impl Environment {
         } else {
             "the system keeps running because `shutdown_on_fatal_error` is disabled"
         };
-        tracing::error!(
+        logging::error!(
             system = self.name,
             failure = format_args!("{failure:#}"),
             "fatal error; {next}"

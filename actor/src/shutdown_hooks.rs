@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use futures::future::join_all;
+use greenroom_resilience::logging;
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
@@ -152,12 +153,12 @@ impl ShutdownHook {
         match timeout(hook_timeout, &mut task).await {
             Ok(Ok(())) => None,
             Ok(Err(error)) => {
-                tracing::error!(hook = name, %error, "shutdown hook failed");
+                logging::error!(hook = name, %error, "shutdown hook failed");
                 Some(name)
             }
             Err(_) => {
                 task.abort();
-                tracing::error!(hook = name, ?hook_timeout, "shutdown hook timed out");
+                logging::error!(hook = name, ?hook_timeout, "shutdown hook timed out");
                 Some(name)
             }
         }

@@ -14,6 +14,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use std::{mem, ptr};
 
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use tokio::time::Instant;
 
@@ -380,11 +381,11 @@ fn report(actor: &dyn Monitored, handler: &'static str, finding: Finding) {
 
     let actor = actor.reported_path();
     match finding {
-        Finding::Blocked(elapsed) => tracing::warn!(
+        Finding::Blocked(elapsed) => logging::warn!(
             %actor, handler, ?elapsed, suppressed,
             "an actor has blocked its thread; use `spawn_blocking` or `spawn_blocking_actor`"
         ),
-        Finding::Slow(elapsed) => tracing::warn!(
+        Finding::Slow(elapsed) => logging::warn!(
             %actor, handler, ?elapsed, suppressed,
             "a handler is still running, so its actor handles no other message; set a timeout, use \
              `pipe_to_self`, or raise `slow_handler_threshold`"

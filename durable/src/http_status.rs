@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use axum::http::header::RETRY_AFTER;
 use axum::response::{IntoResponse, Response};
+use greenroom_resilience::logging;
 
 use crate::error::CommandError;
 use crate::saga::SagaError;
@@ -18,9 +19,9 @@ fn respond(status: StatusCode, error: &dyn Error) -> Response {
 
     // The others come in floods during an overload or an outage, which the node reports by itself.
     if status == StatusCode::INTERNAL_SERVER_ERROR {
-        tracing::error!(%status, %error, "an HTTP request failed");
+        logging::error!(%status, %error, "an HTTP request failed");
     } else {
-        tracing::debug!(%status, %error, "an HTTP request failed");
+        logging::debug!(%status, %error, "an HTTP request failed");
     }
     (status, status.canonical_reason().unwrap_or_default()).into_response()
 }

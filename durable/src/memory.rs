@@ -16,6 +16,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
+use greenroom_resilience::logging;
 use parking_lot::RwLock;
 use tokio::time::Instant;
 
@@ -84,7 +85,7 @@ impl MemoryBudget {
         // A store cannot be told to use less, and the entities cannot work with nothing.
         let rest = total.saturating_sub(store).max(total / 4);
         if store + rest > total {
-            tracing::warn!(
+            logging::warn!(
                 budget = total,
                 store,
                 "the store needs most of the memory budget, so the entities can exceed it; raise \

@@ -10,6 +10,7 @@ use std::fs::File;
 use std::io;
 use std::time::Duration;
 
+use greenroom_resilience::logging;
 use parking_lot::Mutex;
 
 /// The time between two attempts. No event announces a free descriptor.
@@ -64,7 +65,7 @@ impl Reserve {
             }
 
             if waits.is_multiple_of(ATTEMPTS_PER_WARNING) {
-                tracing::warn!(
+                logging::warn!(
                     %error,
                     "storage is waiting for a free file descriptor; close connections, or raise \
                      the limit with `ulimit -n` or `LimitNOFILE`"

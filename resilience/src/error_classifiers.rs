@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use arc_swap::ArcSwap;
 
 use crate::classification::Classification;
+use crate::logging;
 
 /// One classifier for each error type. The calls of a pipeline can have any type, so the classifier
 /// of an error is looked up when a call fails.
@@ -83,7 +84,7 @@ impl ErrorClassifiers {
 
         // The compiler cannot see this mistake, because each call can have another type.
         if !entries.is_empty() && !self.0.has_warned.swap(true, Ordering::Relaxed) {
-            tracing::warn!(
+            logging::warn!(
                 "an error of type `{error_name}` counts as a failure, because `fails_when` was \
                  given only for {self:?}; add one for this type"
             );

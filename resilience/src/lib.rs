@@ -130,6 +130,8 @@ pub mod hedge;
 #[cfg(feature = "http")]
 pub mod http;
 mod lock_backoff;
+#[doc(hidden)]
+pub mod logging;
 #[cfg(feature = "parsing")]
 mod parsing;
 pub mod pipeline;

@@ -80,7 +80,7 @@ pub(crate) fn check_copyable(source: &Source) -> Vec<String> {
         .collect()
 }
 
-fn is_published(source: &Source) -> bool {
+pub(crate) fn is_published(source: &Source) -> bool {
     [
         "actor/",
         "cluster/",

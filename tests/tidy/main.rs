@@ -9,6 +9,7 @@ mod files;
 mod fixtures;
 mod formats;
 mod layers;
+mod logging;
 mod pages;
 mod source;
 mod width;
@@ -47,6 +48,11 @@ fn no_line_is_too_wide() {
 #[test]
 fn no_banned_calls_are_used() {
     check(banned::check_calls);
+}
+
+#[test]
+fn libraries_escape_what_they_log() {
+    check(logging::check_escaping);
 }
 
 #[test]

@@ -15,6 +15,7 @@ use std::task::{self, Poll, ready};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use greenroom_resilience::logging;
 use thiserror::Error;
 use tokio::task::{AbortHandle, JoinSet};
 use tracing::Instrument;
@@ -350,5 +351,5 @@ impl Attachment for InstanceTag {
 /// Logs the failure of a background task. A separate function, so that the tracing macro is not
 /// expanded in generic code.
 pub(super) fn log_failure(actor: &ActorPath, failure: &Failure, message: &str) {
-    tracing::error!(%actor, %failure, "{message}");
+    logging::error!(%actor, %failure, "{message}");
 }

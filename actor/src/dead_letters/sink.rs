@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
 use futures::Stream;
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use tokio::sync::{Semaphore, mpsc};
 
@@ -136,12 +137,12 @@ impl DeadLetterSink {
         // Release the locks before logging: a tracing subscriber is user code and may re-enter this
         // function.
         if self.tolerates_loss(message_type) {
-            tracing::debug!(target = %target(), message_type, variant, %reason, "dead letter");
+            logging::debug!(target = %target(), message_type, variant, %reason, "dead letter");
         } else {
             let admitted = self.log_limiter.lock().admit();
             if let Some(suppressed) = admitted {
                 let target = target();
-                tracing::warn!(%target, message_type, variant, %reason, suppressed, "dead letter");
+                logging::warn!(%target, message_type, variant, %reason, suppressed, "dead letter");
             }
         }
 
@@ -195,11 +196,11 @@ impl DeadLetterSink {
         let message_type = recipient.message_type;
         if recipient.is_loss_tolerant || self.tolerates_loss(message_type) {
             // These do not use up the rate limit, which would hide the loss of other messages.
-            tracing::debug!(node, %target, message_type, %reason, count, "dead letter");
+            logging::debug!(node, %target, message_type, %reason, count, "dead letter");
         } else {
             let admitted = self.log_limiter.lock().admit();
             if let Some(suppressed) = admitted {
-                tracing::warn!(
+                logging::warn!(
                     node, %target, message_type, %reason, count, suppressed, "dead letter"
                 );
             }

@@ -4,6 +4,8 @@ use std::any::Any;
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use greenroom_resilience::logging;
+
 use super::failure::Failure;
 
 thread_local! {
@@ -84,7 +86,7 @@ pub(crate) fn suppress_panic(f: impl FnOnce()) {
 #[cold]
 fn log_and_leak(payload: Box<dyn Any + Send>) {
     // Dropping the payload could panic again, indefinitely, so it is leaked.
-    tracing::error!(panic = panic_message(&*payload), "a destructor panicked");
+    logging::error!(panic = panic_message(&*payload), "a destructor panicked");
     Box::leak(payload);
 }
 

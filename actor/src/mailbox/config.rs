@@ -3,8 +3,8 @@
 
 use std::fmt;
 
-use greenroom_resilience::Criticality;
 use greenroom_resilience::shed::CodelConfig;
+use greenroom_resilience::{Criticality, logging};
 
 use super::lanes::Lanes;
 use crate::config_error::ConfigError;
@@ -349,7 +349,7 @@ fn try_classify(
     };
 
     if let Err(failure) = catch_panic(|| fill(&mut attrs)) {
-        tracing::error!(%failure, "mailbox lane, size or key function panicked");
+        logging::error!(%failure, "mailbox lane, size or key function panicked");
         return None;
     }
 

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use greenroom_resilience::logging;
+
 use super::autoscale::Autoscaler;
 use super::handle::Shared;
 use super::routing::Worker;
@@ -141,7 +143,7 @@ impl<A: Actor> PoolSupervisor<A> {
         if desired != current
             && let Err(error) = self.resize(desired, ctx).await
         {
-            tracing::warn!(
+            logging::warn!(
                 pool = %ctx.path(), error = format_args!("{:#}", Failure::from(error)),
                 "autoscaling failed to add a pool worker"
             );

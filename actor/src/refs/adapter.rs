@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use greenroom_resilience::logging;
+
 use super::actor_ref::ActorRef;
 use super::delivery_traits::{AnyActor, Deliver, Forwarder, Undelivered};
 use crate::dead_letters::DeadLetterReason;
@@ -173,7 +175,7 @@ where
             },
             Err(failure) => {
                 self.target.release(reservation);
-                tracing::error!(target = %self.path(), %failure, "adapter conversion failed");
+                logging::error!(target = %self.path(), %failure, "adapter conversion failed");
                 return self.record_lost(attachment.as_deref(), RefusalReason::Unprocessable);
             }
         };

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use greenroom_resilience::logging;
 use tokio::time::Instant;
 
 use super::association::Association;
@@ -262,7 +263,7 @@ impl InboundQueue {
             Ok(()) => attachment,
             Err(error) => {
                 let target = self.actor.any_actor().path();
-                tracing::error!(%target, %error, "failed to decode a message from a peer");
+                logging::error!(%target, %error, "failed to decode a message from a peer");
                 self.actor.on_undecodable(&error);
                 None
             }

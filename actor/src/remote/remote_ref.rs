@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use greenroom_resilience::logging;
 
 use super::association::Association;
 use super::association::batcher::OutgoingMessage;
@@ -82,7 +83,7 @@ impl RemoteRef {
         let body = match body {
             Ok(body) => body,
             Err(error) => {
-                tracing::error!(target = %self.path(), %error, "failed to encode a remote message");
+                logging::error!(target = %self.path(), %error, "failed to encode a remote message");
                 self.encode_error.get_or_init(|| error.to_string());
                 self.association
                     .rollback_descriptors(&scope.descriptors, None);

@@ -16,6 +16,7 @@ use std::panic::AssertUnwindSafe;
 use std::task::{Context, Poll, ready};
 
 use futures::FutureExt;
+use greenroom_resilience::logging;
 
 use super::erased_actor::StopHook;
 use super::interrupt::{Interrupt, interruptible};
@@ -268,7 +269,7 @@ impl Lifecycle<'_> {
 
         self.record_incomplete(hook);
         if let Some(failure) = failure {
-            tracing::error!(
+            logging::error!(
                 actor = %self.core.cell.path(), failure = format_args!("{failure:#}"),
                 "actor's `{}` hook failed", hook.name()
             );

@@ -17,6 +17,7 @@ use std::time::Duration;
 use futures::channel::oneshot;
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
+use greenroom_resilience::logging;
 
 use super::erased_actor::{ErasedActor, TypedState};
 use super::factory::{Construction, Factory, Instance};
@@ -419,7 +420,7 @@ impl<'a> Lifecycle<'a> {
 
         let header = self.core.cell.header();
         let grace = header.stop_grace();
-        tracing::warn!(
+        logging::warn!(
             actor = %header.path(), ?grace,
             "actor did not finish its work within its stop grace period, and drops the rest"
         );
@@ -644,7 +645,10 @@ impl<'a> Lifecycle<'a> {
         if let Some(span) = self.core.current.span.take()
             && let HandlerStatus::Failed(failure) = &status
         {
-            span.record("otel.status_description", tracing::field::display(failure));
+            span.record(
+                "otel.status_description",
+                logging::escaped(format_args!("{failure}")),
+            );
         }
 
         let Some(variant) = self.core.current.variant.take() else {

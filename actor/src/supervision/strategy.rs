@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom_resilience::backoff::{Backoff, Jitter};
+use greenroom_resilience::logging;
 
 use crate::failure::Failure;
 
@@ -301,7 +302,7 @@ impl Strategy {
         };
 
         crate::failure::catch_panic(|| decider(failure)).unwrap_or_else(|panic| {
-            tracing::error!(
+            logging::error!(
                 failure = %panic,
                 "supervisor's `on_failure` function panicked; defaulting to restart"
             );

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use greenroom_resilience::logging;
 use tokio::runtime::Handle;
 
 use super::system::System;
@@ -233,7 +234,7 @@ impl SystemBuilder {
                 reason = "all components draw their randomness from this seed"
             )]
             if let Err(error) = getrandom::fill(&mut seed) {
-                tracing::warn!(%error, "failed to get randomness from the OS; using a fixed seed");
+                logging::warn!(%error, "failed to get randomness from the OS; using a fixed seed");
             }
             seed
         });

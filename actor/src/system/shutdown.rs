@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, Either, select};
+use greenroom_resilience::logging;
 use tokio::time::{Instant, timeout_at};
 
 use super::system::System;
@@ -84,7 +85,7 @@ impl System {
     fn register_hook(&self, hook: ShutdownHook, name: &str) {
         let skipped = self.environment().shutdown.lock().register(hook);
         if skipped.is_some() {
-            tracing::warn!(
+            logging::warn!(
                 hook = name,
                 "shutdown hook is skipped, because it was registered after the last phase began"
             );
@@ -209,7 +210,7 @@ impl System {
             let signal = pin!(wait_for_signal());
             let terminated = pin!(self.terminated());
             if let Either::Left((Err(error), _)) = select(signal, terminated).await {
-                tracing::error!(%error, "failed to listen for shutdown signals; shutting down now");
+                logging::error!(%error, "failed to listen for shutdown signals; shutting down now");
             }
 
             self.shutdown().await
@@ -257,7 +258,7 @@ impl System {
 
         // A fatal error has been logged already, and the caller of `stop` gets no result.
         if !error.lost_work.is_empty() || error.timed_out {
-            tracing::error!(system = self.name(), %error, "the shutdown did not finish all work");
+            logging::error!(system = self.name(), %error, "the shutdown did not finish all work");
         }
         error.into_result()
     }

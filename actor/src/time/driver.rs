@@ -20,6 +20,7 @@ use std::task::Context;
 use std::thread::{self, Thread};
 use std::time::Duration;
 
+use greenroom_resilience::logging;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
@@ -145,7 +146,7 @@ impl TimerDriver {
         if runtime.runtime_flavor() == RuntimeFlavor::CurrentThread {
             runtime.spawn(self.driver_task());
         } else if let Err(error) = self.spawn_driver_thread(runtime) {
-            tracing::warn!(%error, "failed to spawn the timer thread; running timers in a task");
+            logging::warn!(%error, "failed to spawn the timer thread; running timers in a task");
             runtime.spawn(self.driver_task());
         }
     }

@@ -12,6 +12,8 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use greenroom_resilience::logging;
+
 use super::cell::AnyCell;
 use super::cell_header::{CellHeader, flag};
 use super::children::Children;
@@ -138,7 +140,7 @@ fn on_child_failed(parent: &dyn AnyCell, id: ActorId, name: &str, pending: &Pend
         return;
     }
 
-    tracing::warn!(
+    logging::warn!(
         child = %child.header().path(), failure = format_args!("{:#}", pending.failure),
         "a child failed while a group restart was about to stop it"
     );
@@ -158,7 +160,7 @@ fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &Pend
     } else {
         (decide(parent, header, &strategy, pending), "a child failed")
     };
-    tracing::warn!(
+    logging::warn!(
         child = %header.path(), failure = format_args!("{failure:#}"), ?directive, "{event}"
     );
 

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use greenroom_resilience::logging;
+use tracing::Span;
 use tracing::field::Empty;
-use tracing::{Span, info_span};
 
 use super::cell_header::CellHeader;
 use crate::mailbox::Attachment;
@@ -25,7 +26,7 @@ pub(crate) fn message_span(
     };
 
     let actor = header.path();
-    let span = info_span!(
+    let span = logging::info_span!(
         parent: parent, "message",
         %actor, variant, otel.name = variant, otel.status_description = Empty
     );
@@ -49,7 +50,7 @@ pub(crate) fn task_span(header: &CellHeader) -> Span {
     }
 
     let tracer = &header.environment.tracer;
-    let span = info_span!(parent: None, "task", actor = %header.path());
+    let span = logging::info_span!(parent: None, "task", actor = %header.path());
     match tracer.context_of(&handler) {
         None => drop(span.follows_from(handler)),
         parent => tracer.set_parent(&span, parent),

@@ -9,6 +9,8 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
+use greenroom_resilience::logging;
+
 use super::cell::AnyCell;
 use super::cell_header::{CellHeader, ControlChannel, Watchers, flag};
 use super::command::{ChildEvent, ChildEventKind};
@@ -128,7 +130,7 @@ pub(super) fn interrupt(cell: &Arc<dyn AnyCell>, control: MutexGuard<'_, Control
     enter_stage(cell, control, StopStage::Killing, flag::FORCE_HALT);
 
     let header = cell.header();
-    tracing::warn!(
+    logging::warn!(
         actor = %header.path(), grace = ?header.stop_grace(),
         "actor did not stop within its stop grace period, and is interrupted"
     );
@@ -157,7 +159,7 @@ fn abandon(cell: &dyn AnyCell) {
         return;
     }
 
-    tracing::error!(
+    logging::error!(
         actor = %header.path(),
         "actor abandoned: its handler does not yield within the kill grace period"
     );

@@ -15,6 +15,7 @@ mod fairness;
 mod guarded;
 mod keyed;
 mod lifecycle;
+mod log_lines;
 mod macros;
 mod pools;
 mod random_ops;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use greenroom::remote::Node;
 use greenroom::{Actor, ActorResult, Context};
 use greenroom_protocols::Membership;
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -146,7 +147,7 @@ impl Discovery {
                 Ok(addresses) => {
                     if has_warned {
                         has_warned = false;
-                        tracing::info!("discovery has recovered");
+                        logging::info!("discovery has recovered");
                     }
 
                     if let Some(seeds) = self.update(addresses)
@@ -158,7 +159,7 @@ impl Discovery {
                 Err(problem) => {
                     if warnings.admit().is_some() {
                         has_warned = true;
-                        tracing::warn!(problem, "discovery failed; keeping the known addresses");
+                        logging::warn!(problem, "discovery failed; keeping the known addresses");
                     }
                     self.state.lock().problem = Some(problem);
                 }
@@ -182,7 +183,7 @@ impl Discovery {
             return None;
         }
 
-        tracing::info!(count = addresses.len(), "discovered addresses changed");
+        logging::info!(count = addresses.len(), "discovered addresses changed");
         state.addresses.clone_from(&addresses);
         let mut seeds = addresses;
         seeds.extend(self.voters.iter().cloned());

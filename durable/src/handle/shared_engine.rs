@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -214,7 +215,7 @@ impl SharedEngine {
             Action::DropReply(reply) => drop(reply),
             Action::Interrupt(attempt) => attempt.abort(),
             // Each is logged, because an effect may have happened of which nothing else knows.
-            Action::LogUnnoticed(task) => tracing::warn!(
+            Action::LogUnnoticed(task) => logging::warn!(
                 entity_type = &**self.name(),
                 key = &*task.entity,
                 task = task.name,

@@ -12,6 +12,7 @@ use futures::future::OptionFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use greenroom::panic::catch_panic;
 use greenroom::{ActorResult, Failure};
+use greenroom_resilience::logging;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::definition::{Definition, Handler, Mode};
@@ -247,7 +248,7 @@ impl Projector {
             && let Some(Refusal::Failed(error)) = &part.error
             && let Some(suppressed) = self.engine.admit_warning("projection")
         {
-            tracing::error!(
+            logging::error!(
                 entity_type = &**self.engine.name(),
                 projection = name,
                 shard = part.ownership.shard,

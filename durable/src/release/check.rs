@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use greenroom::Failure;
 use greenroom_protocols::host::Retry;
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -253,7 +254,7 @@ impl Checker<'_> {
 
     fn on_error(&mut self, error: &Failure) {
         if self.warnings.admit_key("error").is_some() {
-            tracing::warn!(%error, "cannot compare the release with the store; retrying");
+            logging::warn!(%error, "cannot compare the release with the store; retrying");
         }
 
         self.shared.state.lock().error = Some(error.to_string());
@@ -270,11 +271,11 @@ impl Checker<'_> {
             let is_due = self.warnings.admit_key("work").is_some();
             if is_due || has_changed {
                 for finding in findings {
-                    tracing::error!(node, "{finding}");
+                    logging::error!(node, "{finding}");
                 }
             }
         } else if has_changed {
-            tracing::info!(node, "this release no longer strands any work");
+            logging::info!(node, "this release no longer strands any work");
         }
 
         self.node.set_strands_work(strands_work);

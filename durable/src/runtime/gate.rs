@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use greenroom_protocols::host::Retry;
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use parking_lot::{Mutex, MutexGuard};
 use smol_str::SmolStr;
@@ -162,7 +163,7 @@ impl Gate {
         let admitted = self.warnings.lock().admit();
         if let Some(suppressed) = admitted {
             let entity_type = self.entity_type;
-            tracing::warn!(
+            logging::warn!(
                 entity_type,
                 reason,
                 suppressed,

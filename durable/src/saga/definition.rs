@@ -21,6 +21,7 @@ use greenroom::codec::{self, CodecError, Stored};
 use greenroom_protocols_core::saga::{
     IdempotencyKey, StepGraph, StepGraphBuilder, StepGraphError, StepKind,
 };
+use greenroom_resilience::logging;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -267,7 +268,7 @@ fn encode_output<R: Serialize + DeserializeOwned>(
     key: &IdempotencyKey,
 ) -> Bytes {
     let record = codec::encode(version, output).inspect_err(|error| {
-        tracing::error!(%key, %error, "cannot store the result of a completed saga step");
+        logging::error!(%key, %error, "cannot store the result of a completed saga step");
     });
     record.unwrap_or_default().into()
 }

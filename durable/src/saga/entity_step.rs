@@ -14,6 +14,7 @@ use futures::FutureExt;
 use greenroom::codec;
 use greenroom::panic::catch_panic;
 use greenroom_protocols_core::saga::StepKind;
+use greenroom_resilience::logging;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
@@ -230,7 +231,7 @@ async fn execute(
         StepOutcome::Refused(reason) => Err(StepError::ConfirmedRefusal(reason)),
         StepOutcome::Skipped => {
             let reason = "the entity was deleted after it had started the saga";
-            tracing::warn!(saga, step, entity_type, "skipped a step, because {reason}");
+            logging::warn!(saga, step, entity_type, "skipped a step, because {reason}");
 
             match action {
                 // The saga cannot be undone anymore, so it goes on.

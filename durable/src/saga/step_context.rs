@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use greenroom::codec::{CodecError, Stored};
 use greenroom_protocols_core::saga::{IdempotencyKey, ReceiverError};
+use greenroom_resilience::logging;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -234,7 +235,7 @@ impl<I> StepContext<I> {
         };
 
         result.map_err(|error| {
-            tracing::error!(key = %self.key, step, %error, "cannot read the result of a saga step");
+            logging::error!(key = %self.key, step, %error, "cannot read the result of a saga step");
             error.in_record(format_args!("result of step {step:?}"))
         })
     }

@@ -20,6 +20,7 @@ use greenroom_protocols::postgres::{Postgres, PostgresError, PostgresPool, Shard
 use greenroom_protocols::replicated_log::external::{
     ClusterState, ClusterTables, PostgresLogStore,
 };
+use greenroom_resilience::logging;
 use tokio::time::timeout;
 use tokio_postgres::types::Type;
 
@@ -124,7 +125,7 @@ impl Databases {
                     Ok(None) => Ok(()),
                     Err(error) if may_be_down && error.is_transient() => {
                         let shards = entry.shards;
-                        tracing::warn!(%shards, %error, "starting without a PostgreSQL database");
+                        logging::warn!(%shards, %error, "starting without a PostgreSQL database");
                         Ok(())
                     }
                     Err(error) => Err(error),

@@ -9,6 +9,7 @@
 
 use std::time::Duration;
 
+use greenroom_resilience::logging;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -63,8 +64,8 @@ impl KnownAlarm {
         let mut known = self.0.lock();
         if alarm.version > known.latest.version {
             match (&known.latest.reason, &alarm.reason) {
-                (None, Some(reason)) => tracing::warn!(reason, "refusing to store more data"),
-                (Some(_), None) => tracing::info!("the disks have room for more data again"),
+                (None, Some(reason)) => logging::warn!(reason, "refusing to store more data"),
+                (Some(_), None) => logging::info!("the disks have room for more data again"),
                 _ => {}
             }
             known.latest = alarm;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::future::{join_all, select};
 use greenroom_protocols::host::Retry;
 use greenroom_protocols::journal::StorageError;
+use greenroom_resilience::logging;
 
 use super::reader::had_no_room;
 use super::store_errors::{first_moved_shard, report_error};
@@ -208,7 +209,7 @@ impl Loader {
         if matches!(refusal, Refusal::Failed(_))
             && let Some(suppressed) = self.engine.admit_warning("claim")
         {
-            tracing::error!(
+            logging::error!(
                 entity_type = &**self.engine.name(),
                 shard = claim.shard,
                 error,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, Either, select};
 use greenroom_protocols::host::Retry;
+use greenroom_resilience::logging;
 use tokio::time::{Instant, timeout};
 
 use super::permit_server::LIMITER_KEY;
@@ -196,7 +197,7 @@ impl PermitClient {
         if since.elapsed() >= QUIET_OUTAGE
             && let Some(suppressed) = self.engine.admit_warning("limiter")
         {
-            tracing::warn!(
+            logging::warn!(
                 entity_type = &**self.engine.name(),
                 error,
                 suppressed,

@@ -14,6 +14,7 @@ use std::time::Duration;
 use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
 use greenroom_protocols::journal::StorageError;
+use greenroom_resilience::logging;
 use tokio::time::{Instant, timeout};
 
 use super::store_errors::{first_moved_shard, report_error, report_lost_writes};
@@ -180,7 +181,7 @@ impl Reader {
 
     fn on_timed_out(&self, reads: Vec<Read>, waited: Duration) {
         if let Some(suppressed) = self.engine.admit_warning("slow read") {
-            tracing::warn!(
+            logging::warn!(
                 entity_type = &**self.engine.name(),
                 ?waited,
                 suppressed,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
+use greenroom_resilience::logging;
 use tokio::time::timeout;
 
 use super::inbox::clean_up;
@@ -207,7 +208,7 @@ impl Sender {
             && outages >= QUIET_OUTAGES
             && let Some(suppressed) = self.engine.admit_warning("unavailable")
         {
-            tracing::warn!(
+            logging::warn!(
                 entity_type = &**self.engine.name(), %to, error = refusal.text(), suppressed,
                 "the recipient of a message is unavailable"
             );
@@ -221,7 +222,7 @@ impl Sender {
         if let Some(Refusal::Overloaded(error) | Refusal::Backlogged(_, error)) = &receipt.refusal
             && let Some(suppressed) = self.engine.admit_warning("overloaded")
         {
-            tracing::warn!(
+            logging::warn!(
                 entity_type = &**self.engine.name(), to = %batch.link.to, error, suppressed,
                 "a message or a timer waits until its handler has room"
             );
@@ -244,14 +245,14 @@ impl Sender {
         let sender = &*route.sender;
         let to = &route.to;
         if is_parked && let Some(suppressed) = self.engine.admit_warning("parked") {
-            tracing::error!(
+            logging::error!(
                 entity_type, sender, %to, attempts, error, suppressed,
                 "parked a message that keeps failing; see `greenroom parked list`"
             );
         } else if attempts >= QUIET_ATTEMPTS
             && let Some(suppressed) = self.engine.admit_warning("failed")
         {
-            tracing::warn!(
+            logging::warn!(
                 entity_type, sender, %to, attempts, error, suppressed,
                 "a message in the outbox keeps failing; retrying"
             );

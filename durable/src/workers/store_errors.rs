@@ -3,6 +3,7 @@
 use std::error::Error;
 
 use greenroom_protocols::journal::{JournalError, StorageError};
+use greenroom_resilience::logging;
 
 use crate::handle::SharedEngine;
 use crate::store::Rejection;
@@ -19,7 +20,7 @@ pub(super) fn report_error(
     if error.is_data_loss() {
         engine.node.system.fail(JournalError::Storage(error));
     } else if let Some(suppressed) = engine.admit_warning(action) {
-        tracing::warn!(entity_type, %error, suppressed, "cannot {action} entities; retrying");
+        logging::warn!(entity_type, %error, suppressed, "cannot {action} entities; retrying");
     }
     text
 }

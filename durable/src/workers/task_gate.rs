@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use futures::future::OptionFuture;
 use greenroom::ShutdownPhase;
+use greenroom_resilience::logging;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
@@ -164,7 +165,7 @@ impl TaskGate {
 
     fn log_interruption(&self) {
         if let Some(suppressed) = self.engine.admit_warning("drain") {
-            tracing::warn!(
+            logging::warn!(
                 entity_type = &**self.engine.name(), limit = ?self.grace, suppressed,
                 "interrupted the attempts of tasks to give up their shard, so their outcomes are \
                  unknown; to give them more time, raise `shutdown_timeout`"

@@ -22,9 +22,10 @@ use greenroom::codec::CodecError;
 use greenroom::panic::catch_panic;
 use greenroom_protocols::host::Retry;
 use greenroom_resilience::deadline::Deadline;
+use greenroom_resilience::logging;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tracing::Span;
 use tracing::field::Empty;
-use tracing::{Span, info_span};
 
 use super::waiting::{RETRY_DELAYS, delay_until};
 use crate::attempt::{AttemptFuture, StepError, Task, TaskKind, TaskState};
@@ -230,7 +231,7 @@ impl TaskRunner {
             && let Some(suppressed) = self.engine.admit_warning(what)
         {
             let entity_type = &**self.engine.name();
-            tracing::error!(entity_type, error, suppressed, "{what}");
+            logging::error!(entity_type, error, suppressed, "{what}");
         }
     }
 }
@@ -543,7 +544,7 @@ impl TaskRunner {
 
         let entity_type = &**self.engine.name();
         let summary = &task.summary;
-        let span = info_span!(
+        let span = logging::info_span!(
             parent: None, "task",
             entity_type, key = &*summary.entity, task = summary.name,
             attempt = summary.attempts.saturating_add(1),
@@ -566,7 +567,7 @@ impl TaskRunner {
         let kind = &*next.summary.kind;
         let crashes = next.crashes;
         if next.summary.state == TaskState::Parked {
-            tracing::error!(
+            logging::error!(
                 entity_type,
                 key,
                 task,
@@ -575,7 +576,7 @@ impl TaskRunner {
                 "parked a task that seems to end its process; see `greenroom tasks list`"
             );
         } else if next.is_suspect() {
-            tracing::warn!(
+            logging::warn!(
                 entity_type,
                 key,
                 task,
@@ -599,7 +600,7 @@ impl TaskRunner {
             Err(Setback::Interrupted | Setback::Crashed | Setback::NotStarted) => "is interrupted",
             Err(Setback::Postponed) => "waits for its turn",
         };
-        tracing::trace!(
+        logging::trace!(
             target: TARGET,
             entity_type, key, kind = "task", handler = &*task.kind, attempts, outcome,
             "an attempt of a task has ended"
@@ -612,7 +613,7 @@ impl TaskRunner {
             if attempts >= QUIET_ATTEMPTS
                 && let Some(suppressed) = self.engine.admit_warning("task")
             {
-                tracing::warn!(
+                logging::warn!(
                     entity_type,
                     key,
                     task = task.name,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::future::{join, join_all};
 use greenroom_protocols::host::Retry;
+use greenroom_resilience::logging;
 use tokio::time::timeout;
 
 use super::waiting::{RETRY_DELAYS, delay_until};
@@ -83,7 +84,7 @@ impl TimerReader {
         if let Refusal::Failed(error) = refusal
             && let Some(suppressed) = self.engine.admit_warning("timers")
         {
-            tracing::error!(
+            logging::error!(
                 entity_type = &**self.engine.name(),
                 shard = ownership.shard,
                 error,

@@ -14,7 +14,7 @@ use greenroom::supervision::RestartType;
 use greenroom::{ActorRef, Failure};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::cache::{DistributedCacheConfig, Input, LoadError};
-use greenroom_resilience::Deadline;
+use greenroom_resilience::{Deadline, logging};
 use parking_lot::RwLock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -266,7 +266,7 @@ async fn fetch(shared: &Shared, driver: &DriverRef, key: String) -> Result<Bytes
             }
             Err(error) => {
                 shared.failovers.fetch_add(1, Ordering::Relaxed);
-                tracing::debug!(cache = shared.name, %owner, %error, "cache owner did not answer");
+                logging::debug!(cache = shared.name, %owner, %error, "cache owner did not answer");
             }
         }
     }

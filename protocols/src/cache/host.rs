@@ -11,6 +11,7 @@ use greenroom_machine::{Machine, NodeName};
 use greenroom_protocols_core::cache::{
     CacheNode, DistributedCacheConfig, Input, LoadError, Message, Output, Placement, Store,
 };
+use greenroom_resilience::logging;
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -236,7 +237,7 @@ impl Host for CacheHost {
             }
             Output::Placement(placement) => {
                 let hosts = placement.hosts().len();
-                tracing::debug!(cache = shared.name, hosts, "cache hosts changed");
+                logging::debug!(cache = shared.name, hosts, "cache hosts changed");
                 *shared.placement.write() = placement;
                 shared.batchers.clear();
             }

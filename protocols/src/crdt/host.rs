@@ -10,6 +10,7 @@ use greenroom_machine::NodeName;
 use greenroom_protocols_core::crdt::replicator::{
     CrdtConsistency, Input, Output, Replicator, ReplicatorError,
 };
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
@@ -114,7 +115,7 @@ impl ReplicatorHost {
 
     fn log_error(&mut self, error: &str) {
         if let Some(suppressed) = self.warnings.admit_key(error.to_owned()) {
-            tracing::error!(
+            logging::error!(
                 replicator = self.name,
                 error,
                 suppressed,

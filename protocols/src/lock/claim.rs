@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, Either, select};
 use greenroom_protocols_core::{Epoch, Fenced};
 use greenroom_resilience::deadline::{self, Deadline};
+use greenroom_resilience::logging;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
@@ -274,7 +275,7 @@ impl Claim {
         match deadline::none(propose(&self.log, &self.end())).await {
             Ok(_) => self.unreleased = None,
             Err(error) => {
-                tracing::warn!(lock = self.name, %error, "failed to release lock; retrying")
+                logging::warn!(lock = self.name, %error, "failed to release lock; retrying")
             }
         }
     }

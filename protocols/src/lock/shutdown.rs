@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use greenroom::{Actor, ActorResult, Context, ShutdownPhase, SpawnError, StopReason};
+use greenroom_resilience::logging;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -161,7 +162,7 @@ impl Actor for Releaser {
         locks.enter(Stage::Stopping);
         let finished = timeout(stop_grace, locks.wait_for(|state| state.tasks == 0)).await;
         if finished.is_err() {
-            tracing::warn!(
+            logging::warn!(
                 ?stop_grace,
                 "a task that holds a lock has not finished in time, and is cancelled; let it \
                  return after `LockLease::stopping`, or raise `SystemBuilder::stop_grace`"
@@ -171,7 +172,7 @@ impl Actor for Releaser {
         locks.enter(Stage::Overdue);
         let released = timeout(RELEASE_TIMEOUT, locks.wait_for(|state| state.tickets == 0)).await;
         if released.is_err() {
-            tracing::warn!("failed to release a lock in a shutdown; it stays taken for its TTL");
+            logging::warn!("failed to release a lock in a shutdown; it stays taken for its TTL");
         }
 
         Ok(())

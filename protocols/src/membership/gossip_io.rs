@@ -11,6 +11,7 @@ use greenroom::prelude::*;
 use greenroom::remote::{ConnectError, Node};
 use greenroom::supervision::RestartType;
 use greenroom_protocols_core::gossip::{Gossip, Input, MemberId, MemberState, Message, Output};
+use greenroom_resilience::logging;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -187,7 +188,7 @@ impl GossipHost {
         };
 
         for member in members {
-            tracing::info!(
+            logging::info!(
                 node = %self.node.name(), member = %member.id.name, address = %member.address,
                 generation = member.id.generation.number(), "cluster member {change}"
             );

@@ -8,6 +8,7 @@ use std::time::Duration;
 use greenroom::remote::{ReconnectingRef, RemoteMessage};
 use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, TrySendError};
 use greenroom_machine::NodeName;
+use greenroom_resilience::logging;
 use parking_lot::Mutex;
 
 use super::{Member, MemberState, Membership, MembershipExt, NotAMember};
@@ -191,7 +192,7 @@ impl<M: RemoteMessage> PeerGroup<M> {
         match self.lookup(&to).await {
             Ok(actor) => self.insert(&to, &actor),
             Err(error) => {
-                tracing::debug!(actor = self.0.name, peer = %to, %error, "peer lookup failed");
+                logging::debug!(actor = self.0.name, peer = %to, %error, "peer lookup failed");
                 let system = &self.0.membership.system;
                 crate::host::Retry::fixed(RETRY_DELAY, system).wait().await;
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use greenroom::prelude::*;
 use greenroom::remote::{Node, Peer, PeerState, RemoteLookupError, RemoteMessage};
+use greenroom_resilience::logging;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -86,7 +87,7 @@ impl PeerSender {
                         return Some((peer, inbox));
                     }
                 }
-                Err(error) => tracing::debug!(%address, %error, "gossip lookup failed"),
+                Err(error) => logging::debug!(%address, %error, "gossip lookup failed"),
             }
         }
 

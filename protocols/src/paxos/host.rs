@@ -11,6 +11,7 @@ use greenroom_machine::NodeName;
 use greenroom_protocols_core::paxos::{
     AcceptorId, Acceptors, Packet, Register, RegisterInput, RegisterOutput, RegisterState,
 };
+use greenroom_resilience::logging;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::SetOnce;
@@ -82,13 +83,13 @@ impl PaxosHost {
 
         let names: Vec<_> = acceptors.iter().map(|id| id.node.as_str()).collect();
         if !is_acceptor && names.contains(&self.id.node.as_str()) {
-            tracing::warn!(
+            logging::warn!(
                 register = self.name, acceptors = ?names,
                 "this node has lost the journal of its Paxos acceptor, and no longer votes; a \
                  value can be chosen only while a majority of the acceptors have their journals"
             );
         } else {
-            tracing::info!(register = self.name, acceptors = ?names, "joined a Paxos register");
+            logging::info!(register = self.name, acceptors = ?names, "joined a Paxos register");
         }
     }
 }
@@ -114,7 +115,7 @@ impl Host for PaxosHost {
     ) -> Result<Option<RegisterInput<NodeName, Bytes>>, Failure> {
         let missing: Vec<_> = register.missing_voters().map(NodeName::as_str).collect();
         if !missing.is_empty() {
-            tracing::warn!(
+            logging::warn!(
                 register = self.name,
                 ?missing,
                 "waiting for voters; a new Paxos register needs all voters to start it"
@@ -143,7 +144,7 @@ impl Host for PaxosHost {
             }
             RegisterOutput::Joined(acceptors) => self.joined(&acceptors),
             RegisterOutput::Chosen(value) => {
-                tracing::info!(register = self.name, "the Paxos register has a value");
+                logging::info!(register = self.name, "the Paxos register has a value");
                 self.shared.is_acceptor.store(false, Ordering::Relaxed);
                 let _ = self.shared.joined.set(());
                 let _ = self.shared.chosen.set(value);

@@ -12,9 +12,9 @@ use greenroom_protocols_core::pbft::{
     Client, ClientInput, ClientOutput, Event, Input, InvokeError, MemberId, Message, Output,
     Record, Replica,
 };
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use serde::{Deserialize, Serialize};
-use tracing::{debug, error, info, warn};
 
 use super::service::AnyApplication;
 use crate::compact_encoding;
@@ -167,9 +167,11 @@ impl MemberHost {
         let total = increment(&self.counters.rejected);
         // A faulty peer must not be able to flood the log.
         if self.warnings.admit_key(reason).is_some() {
-            warn!(
+            logging::warn!(
                 group = self.name,
-                reason, total, "rejected a PBFT message; a member is faulty or misconfigured"
+                reason,
+                total,
+                "rejected a PBFT message; a member is faulty or misconfigured"
             );
         }
     }
@@ -178,19 +180,21 @@ impl MemberHost {
         let group = self.name.as_str();
         match event {
             Event::Executed(..) => {}
-            Event::CheckpointStable(seq) => debug!(group, seq, "PBFT checkpoint is stable"),
+            Event::CheckpointStable(seq) => {
+                logging::debug!(group, seq, "PBFT checkpoint is stable")
+            }
             Event::ViewChangeStarted(view) => {
                 increment(&self.counters.view_changes);
-                info!(group, view, "PBFT replica started a view change");
+                logging::info!(group, view, "PBFT replica started a view change");
             }
-            Event::ViewEntered(view) => info!(group, view, "PBFT replica entered a view"),
+            Event::ViewEntered(view) => logging::info!(group, view, "PBFT replica entered a view"),
             Event::StateTransferred(seq) => {
                 increment(&self.counters.state_transfers);
-                info!(group, seq, "PBFT replica installed a snapshot");
+                logging::info!(group, seq, "PBFT replica installed a snapshot");
             }
             Event::Diverged(seq) => {
                 increment(&self.counters.divergences);
-                error!(
+                logging::error!(
                     group,
                     seq,
                     "the state of this PBFT replica differs from that of its peers; check that \

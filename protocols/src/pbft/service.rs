@@ -13,6 +13,7 @@ use std::sync::Arc;
 use greenroom::codec::{self, CodecError};
 use greenroom::panic::catch_panic;
 use greenroom_protocols_core::pbft::Service;
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 
 use super::error::PbftError;
@@ -72,7 +73,7 @@ impl<A: StateMachine> Application<A> {
         let total = increment(&self.counters.rejected_commands);
         // A faulty client must not be able to flood the log.
         if self.warnings.admit_key(code).is_some() {
-            tracing::warn!(
+            logging::warn!(
                 group = self.group,
                 cause,
                 total,

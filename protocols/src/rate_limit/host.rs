@@ -9,6 +9,7 @@ use greenroom_machine::NodeName;
 use greenroom_protocols_core::rate_limit::{
     Input, LEASE_DURATION, Message, Output, RENEW_INTERVAL, RateLimitNode, Usage,
 };
+use greenroom_resilience::logging;
 use greenroom_resilience::rate_limit::LeasedRateLimiter;
 use serde::{Deserialize, Serialize};
 
@@ -66,7 +67,7 @@ impl RateLimitHost {
         let current = Some((coordinator.clone(), nodes));
         if self.logged != current {
             self.logged = current;
-            tracing::info!(
+            logging::info!(
                 limiter = self.name, %coordinator, nodes,
                 "global rate limit has a new coordinator or number of nodes"
             );

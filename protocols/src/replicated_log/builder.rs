@@ -19,6 +19,7 @@ use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::{
     Configuration, MemberKind, PersistentState, Raft, RaftConfig, RaftOpenError, ReplicaId,
 };
+use greenroom_resilience::logging;
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use tokio::time::Instant;
@@ -334,7 +335,7 @@ impl ReplicaOptions {
 
         let is_unsuitable = |heartbeats: &mut SharedHeartbeats| !heartbeats.suits(&self.config);
         if let Some(heartbeats) = self.transport.heartbeats.take_if(is_unsuitable) {
-            tracing::warn!(
+            logging::warn!(
                 log = self.name,
                 ?heartbeats,
                 "not sharing heartbeats: their interval does not suit this log's timeouts and lease"

@@ -16,6 +16,7 @@ use greenroom_protocols_core::sharding::{
     Input, LeaseGrant, LeaseRenewal, Output, Pause, ShardCoordinator, ShardMap, ShardMapCommand,
     ShardMapError,
 };
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -125,7 +126,7 @@ pub(super) async fn run_coordinator(
                 }
                 Err(error) => {
                     if warnings.admit().is_some() {
-                        tracing::warn!(%error, "failed to start shard coordinator; retrying");
+                        logging::warn!(%error, "failed to start shard coordinator; retrying");
                     }
                 }
             }
@@ -245,7 +246,7 @@ impl CoordinatorHost {
 
         let clocks_disagree = is_updated && reports.time().is_none() && reports.spread() > limit;
         if clocks_disagree && self.warnings.admit_key("clock").is_some() {
-            tracing::warn!(
+            logging::warn!(
                 difference = ?reports.spread(),
                 "the wall clocks of the nodes differ, and no majority agrees, so timers may fire \
                  early or late; synchronize the clocks"
@@ -340,7 +341,7 @@ impl Host for CoordinatorHost {
                 let mut renewal = request.renewal;
                 if !coordinator.accepts(&renewal) {
                     if self.warnings.admit_key("renewal").is_some() {
-                        tracing::error!(
+                        logging::error!(
                             node = %member.name(), theirs = renewal.shard_count,
                             ours = coordinator.config().values().shard_count,
                             "rejected lease renewal: the node's `shard_count` differs from the \

@@ -7,6 +7,7 @@ use greenroom::System;
 use greenroom::remote::{Peer, PeerState};
 use greenroom_protocols_core::Health;
 use greenroom_protocols_core::sharding::RegionInput;
+use greenroom_resilience::logging;
 
 use super::handle::Sharding;
 use super::routing::RoutingTable;
@@ -145,13 +146,13 @@ impl RoutingTable {
         if has_changed {
             let node = self.node.name();
             if is_skewed {
-                tracing::warn!(
+                logging::warn!(
                     node, offset = ?skew, is_ahead,
                     "this node's wall clock differs from that of most nodes, so its timers follow \
                      theirs; synchronize the clock"
                 );
             } else {
-                tracing::info!(node, "this node's wall clock agrees with most nodes");
+                logging::info!(node, "this node's wall clock agrees with most nodes");
             }
         }
 

@@ -18,6 +18,7 @@ use greenroom_machine::Machine;
 use greenroom_protocols_core::sharding::{
     PauseReason, RegionInput, RegionOutput, ShardRegion, ShardingConfig, shard_of,
 };
+use greenroom_resilience::logging;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
@@ -297,7 +298,7 @@ impl RoutingTable {
     /// Logs that the lease has ended at `expiry`. A large `noticed_after` shows a paused process.
     fn log_lapse(&self, expiry: Duration) {
         let noticed_after = self.started_at.elapsed().saturating_sub(expiry);
-        tracing::warn!(
+        logging::warn!(
             node = self.node.name(),
             ?noticed_after,
             "the shard lease has expired, because this node was paused or got no renewal; its \
@@ -313,7 +314,7 @@ impl RoutingTable {
                 *counts.entry(owner.name()).or_default() += 1;
             }
 
-            tracing::info!(
+            logging::info!(
                 %actor_type, node = %self.local_id, shards = owners.len(), to = ?counts,
                 "shards assigned"
             );
@@ -400,11 +401,11 @@ impl SharedRegion {
 
 fn log_pause(reason: Option<PauseReason>) {
     match reason {
-        None => tracing::info!("timers, tasks and sagas are resumed"),
-        Some(PauseReason::Operator) => tracing::warn!(
+        None => logging::info!("timers, tasks and sagas are resumed"),
+        Some(PauseReason::Operator) => logging::warn!(
             "an operator has paused timers, tasks and sagas; run `greenroom tasks resume`"
         ),
-        Some(PauseReason::Restore) => tracing::warn!(
+        Some(PauseReason::Restore) => logging::warn!(
             "timers, tasks and sagas are paused after a restore; check what they would repeat, \
              and run `greenroom tasks resume`"
         ),

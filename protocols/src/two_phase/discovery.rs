@@ -13,6 +13,7 @@ use greenroom::remote::{Node, RemoteMessage, ShareError};
 use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, Listing, ServiceKey, System};
 use greenroom_protocols_core::ConfigError;
 use greenroom_protocols_core::two_phase::Message;
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -206,7 +207,7 @@ impl EndpointDirectory {
     }
 
     fn report_missing(&mut self, endpoint: &str) {
-        tracing::debug!(endpoint, "dropped 2PC message to an unknown endpoint");
+        logging::debug!(endpoint, "dropped 2PC message to an unknown endpoint");
 
         let now = Instant::now();
         let first = match self.undeliverable {
@@ -215,7 +216,7 @@ impl EndpointDirectory {
         };
 
         if now - first >= MISSING_TIMEOUT && self.warnings.admit().is_some() {
-            tracing::warn!(
+            logging::warn!(
                 endpoint,
                 sender = &*self.local_name,
                 "transactions are waiting for a two-phase commit participant or coordinator that \

@@ -8,6 +8,7 @@ use futures::future::{BoxFuture, select};
 use greenroom::supervision::RestartType;
 use greenroom::{ActorRef, Failure, System};
 use greenroom_protocols_core::two_phase::TwoPhaseConfig;
+use greenroom_resilience::logging;
 use tokio::time::{Instant, sleep};
 
 use super::coordinator::{CoordinatorFactory, CoordinatorHost};
@@ -129,7 +130,7 @@ async fn replace_lost_coordinators(
                     };
                     replacements.insert(name, replacement);
                 }
-                Err(failure) => tracing::error!(
+                Err(failure) => logging::error!(
                     %name, failure = format_args!("{failure:#}"),
                     "coordinator failover failed; its transactions remain in doubt"
                 ),
@@ -159,7 +160,7 @@ async fn retire_oldest(
     // If this one cannot be retired yet, the others get their turn first.
     oldest.keep_until = now + MIN_REPLACEMENT_AGE;
     if let Ok(Some(_)) = log.propose(&oldest.retire).await {
-        tracing::info!(%name, "retired the replacement for a missing two-phase commit coordinator");
+        logging::info!(%name, "retired the replacement for a missing two-phase commit coordinator");
         let name = EndpointName::clone(name);
         replacements.remove(&name);
     }
@@ -171,7 +172,7 @@ async fn spawn_replacement(
     config: &TwoPhaseConfig,
     name: &EndpointName,
 ) -> Result<ActorRef<DriverMsg<CoordinatorHost>>, Failure> {
-    tracing::info!(%name, "starting a replacement for a missing two-phase commit coordinator");
+    logging::info!(%name, "starting a replacement for a missing two-phase commit coordinator");
     let factory = CoordinatorFactory {
         backend: DecisionBackend::Log(log.clone()),
         config: config.clone(),

@@ -11,6 +11,7 @@ use greenroom_protocols_core::two_phase::{
     BranchOutcome, Decision, Participant as Machine, ParticipantInput, ParticipantOutput,
     TwoPhaseConfig,
 };
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use tokio::time::sleep;
 
@@ -458,7 +459,7 @@ impl<P: ResourceManager> Host for ParticipantHost<P> {
     fn before_outputs(&mut self, machine: &Self::Machine) {
         let (count, limit) = machine.coordinator_usage();
         if count >= limit && self.limit_warnings.admit().is_some() {
-            tracing::error!(
+            logging::error!(
                 limit,
                 "participant refuses the transactions of new coordinators; raise \
                  `TwoPhaseConfig::max_coordinators`, and give coordinators stable names"
@@ -494,7 +495,7 @@ impl<P: ResourceManager> Host for ParticipantHost<P> {
                     self.spawn_task(finish, ctx)?;
                 }
             }
-            ParticipantOutput::PreparedStateLost(id) => tracing::error!(
+            ParticipantOutput::PreparedStateLost(id) => logging::error!(
                 transaction = %id,
                 "participant has no record of a committed transaction: its storage was lost or \
                  restored from an old copy; repair the data if possible, then call \

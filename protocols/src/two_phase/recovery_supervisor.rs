@@ -8,6 +8,7 @@ use greenroom::supervision::RestartType;
 use greenroom::{
     Actor, ActorRef, ActorResult, Context, Failure, Reply, SpawnError, StopReason, System,
 };
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use tokio::time::sleep;
 
@@ -138,7 +139,7 @@ impl<O: Recover + Sync> RecoverySupervisor<O> {
         }
 
         if let Some(suppressed) = self.warnings.admit() {
-            tracing::error!(
+            logging::error!(
                 endpoint = &*self.name,
                 failure = format_args!("{failure:#}"),
                 suppressed,
@@ -192,7 +193,7 @@ impl<O: Recover + Sync> RecoverySupervisor<O> {
     }
 
     async fn handle_lock_lost(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        tracing::warn!(
+        logging::warn!(
             participant = &*self.name,
             "participant has lost its lock; standing by"
         );
@@ -235,7 +236,7 @@ impl<O: Recover + Sync> Actor for RecoverySupervisor<O> {
             // During an outage of the log, the node starts as a standby.
             let lock = acquire_unless_in_use(locks, &self.lock_name(), ACTIVE_LOCK_TTL).await;
             let Ok(Some(lock)) = lock else {
-                tracing::info!(
+                logging::info!(
                     participant = &*self.name,
                     "participant is a standby on this node"
                 );
@@ -281,7 +282,7 @@ impl<O: Recover + Sync> Actor for RecoverySupervisor<O> {
                 self.try_recover(ctx).await?;
             }
             RecoveryMsg::Acquired(lock) => {
-                tracing::info!(
+                logging::info!(
                     participant = &*self.name,
                     "participant takes over on this node"
                 );

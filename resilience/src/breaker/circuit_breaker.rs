@@ -19,6 +19,7 @@ use crate::classification::Classification;
 use crate::clock::{CachedNow, Clock};
 use crate::config_error::ConfigError;
 use crate::error_classifiers::{ErrorClassifiers, from_predicate};
+use crate::logging;
 use crate::sync_primitives::{AtomicU64, Mutex, lock_with_backoff};
 
 /// A circuit breaker that can be shared between tasks and threads.
@@ -367,7 +368,7 @@ impl CircuitBreaker {
             .fetch_add(1, Ordering::Relaxed)
             .wrapping_add(1);
         if dropped == limit {
-            tracing::warn!(
+            logging::warn!(
                 pipeline = self.pipeline.as_deref(),
                 "circuit_breaker cannot see whether the service hangs, because callers dropped the \
                  last {dropped} calls unfinished; set a timeout shorter than theirs, or \

@@ -15,6 +15,7 @@ use super::policy_state::Policy;
 use super::reloadable::{PolicyGuard, Reloadable};
 use crate::clock::CachedNow;
 use crate::error_classifiers::ErrorClassifiers;
+use crate::logging;
 use crate::retry::Retrier;
 
 /// An ordered list of resilience policies that wraps async calls.
@@ -123,7 +124,7 @@ impl Pipeline {
     /// Logs a warning for each lint. A subscriber is user code, so no lock may be held.
     pub(crate) fn log_lints(&self) {
         for lint in self.lints() {
-            tracing::warn!(pipeline = self.name(), "check the configuration: {lint}");
+            logging::warn!(pipeline = self.name(), "check the configuration: {lint}");
         }
     }
 

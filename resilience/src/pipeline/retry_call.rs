@@ -17,6 +17,7 @@ use crate::backoff::Backoff;
 use crate::call_effect::Outcome;
 use crate::classification::Classification;
 use crate::error_classifiers::from_predicate;
+use crate::logging;
 use crate::retry::RetryConfig;
 
 const DEFAULT_BACKOFF: Backoff =
@@ -139,7 +140,7 @@ impl Limits {
         // Failing the call would turn a wrong delay into an outage.
         match backoff.validate() {
             Ok(()) => self.retry = self.retry.clone().backoff(backoff),
-            Err(error) => tracing::error!(%error, "`retry` ignores an invalid backoff"),
+            Err(error) => logging::error!(%error, "`retry` ignores an invalid backoff"),
         }
     }
 

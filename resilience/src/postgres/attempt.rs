@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 
 use crate::classification::Classification;
+use crate::logging;
 use crate::pipeline::MakeAttempt;
 
 pub(super) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -43,7 +44,7 @@ impl Progress {
 
     pub(super) fn set(&self, phase: Phase) {
         if phase == Phase::Lost {
-            tracing::warn!(
+            logging::warn!(
                 "a PostgreSQL transaction ended inside its body, so part of it may have committed; \
                  the body ran COMMIT or ROLLBACK, or a nested `begin` of sqlx did not complete"
             );

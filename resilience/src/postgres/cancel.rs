@@ -12,6 +12,7 @@ use tokio_postgres::{CancelToken, Client, Error, Socket};
 
 use super::attempt::BoxFuture;
 use super::transaction::TransactionBuilder;
+use crate::logging;
 
 /// How long to wait for the answer to an empty query before assuming that the connection is busy
 /// with a statement. It exceeds the round-trip time to a database in the same region.
@@ -72,7 +73,7 @@ impl Canceler {
                     Err(elapsed) => elapsed.into(),
                 };
 
-            tracing::warn!(
+            logging::warn!(
                 ?error,
                 "failed to cancel the statement of an abandoned PostgreSQL transaction; if the \
                  connection requires TLS, set `TransactionBuilder::cancel_tls`"

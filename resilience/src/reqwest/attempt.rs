@@ -7,6 +7,7 @@ use ::reqwest::{Request, Response};
 use parking_lot::Mutex;
 use reqwest_middleware::{Error, Next};
 
+use crate::logging;
 use crate::pipeline::{CallError, MakeAttempt};
 
 /// A factory for attempts that each send one HTTP request to the rest of the middleware stack.
@@ -33,7 +34,7 @@ impl<'a> MakeAttempt<Response, Error> for AttemptFactory<'a, '_> {
         self.request = request.try_clone();
         let pipeline = self.pipeline_name;
         if self.request.is_none() && may_retry() {
-            tracing::debug!(pipeline, "request with a streaming body is sent only once");
+            logging::debug!(pipeline, "request with a streaming body is sent only once");
         }
 
         let next = self.next.clone();

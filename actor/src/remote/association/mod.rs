@@ -18,6 +18,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use greenroom_machine::NodeName;
+use greenroom_resilience::logging;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::connection::Channel;
@@ -198,7 +199,7 @@ impl Association {
                 }
             }
             Err(error) => {
-                tracing::error!(%error, "failed to encode a reply to a peer; sending `NoReply`");
+                logging::error!(%error, "failed to encode a reply to a peer; sending `NoReply`");
                 self.rollback_descriptors(&descriptors, None);
                 self.no_reply_packet(header)
             }
@@ -283,7 +284,7 @@ impl Association {
         // The directory serves all peers, so none may stop it.
         let may_stop = self.config.is_trusted && *export_id != ExportId::DIRECTORY;
         let Some(queue) = queue.filter(|_| may_stop) else {
-            tracing::warn!(
+            logging::warn!(
                 node = %self.config.peer_name,
                 "denied a stop request: the peer is not trusted, or the target is unknown or is \
                  the directory"

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use greenroom_resilience::logging;
 use serde::{Deserialize, Serialize};
 
 use super::Association;
@@ -100,7 +101,7 @@ impl<R: Message> PendingReply for ReplySlot<R> {
             Ok(Ok(value)) => drop(self.send(value)),
             Ok(Err(error)) => Self::fail(self, error),
             Err(error) => {
-                tracing::error!(%error, "failed to decode a reply from a peer");
+                logging::error!(%error, "failed to decode a reply from a peer");
                 Self::fail(self, AskError::NoReply);
             }
         }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use greenroom_machine::{Machine, NodeGeneration};
+use greenroom_resilience::logging;
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -147,7 +148,7 @@ impl Link {
                 }
                 // The session schedules the next attempt.
                 Wakeup::Dialed(Err(error)) => {
-                    tracing::debug!(%error, "failed to dial a peer; retrying");
+                    logging::debug!(%error, "failed to dial a peer; retrying");
                     self.session.handle(self.now, Input::Disconnected);
                 }
             }
@@ -344,7 +345,7 @@ impl Link {
         match frame {
             Ok(frame) => self.handle_frame(frame),
             Err(error) => {
-                tracing::debug!(%error, "failed to read from a peer; closing the connection");
+                logging::debug!(%error, "failed to read from a peer; closing the connection");
                 self.disconnect();
             }
         }
@@ -354,7 +355,7 @@ impl Link {
         if let Frame::Hello(hello) = &frame
             && hello.identity.name != self.association.config.peer_name
         {
-            tracing::warn!(
+            logging::warn!(
                 expected = %self.association.config.peer_name,
                 found = %hello.identity.name,
                 "closing the connection: the node name in the handshake is not the expected one"
@@ -395,7 +396,7 @@ impl Link {
                     if let Some(connection) = &mut self.connection
                         && let Err(error) = connection.write_frame(&frame)
                     {
-                        tracing::error!(%error, "failed to write a frame; closing the connection");
+                        logging::error!(%error, "failed to write a frame; closing the connection");
                         self.disconnect();
                     }
                 }
@@ -482,7 +483,7 @@ impl Link {
                 resumed,
             } => {
                 let generation = info.generation.number();
-                tracing::info!(
+                logging::info!(
                     peer,
                     ?channel,
                     generation,
@@ -490,11 +491,11 @@ impl Link {
                     "connection established"
                 );
             }
-            Event::Disconnected => tracing::info!(peer, ?channel, "connection lost"),
-            Event::PeerLost => tracing::info!(peer, ?channel, "peer lost"),
+            Event::Disconnected => logging::info!(peer, ?channel, "connection lost"),
+            Event::PeerLost => logging::info!(peer, ?channel, "peer lost"),
             // The observer logs a warning for a refusal or a protocol violation.
             Event::Refused(_) | Event::ProtocolViolation(_) | Event::Closed => {
-                tracing::debug!(peer, ?channel, ?event, "session ended");
+                logging::debug!(peer, ?channel, ?event, "session ended");
             }
         }
     }
@@ -525,7 +526,7 @@ impl Link {
         if matches!(packet.header, Header::Reply(_))
             && self.unacked_bytes() > self.config.max_unacked_bytes / 2
         {
-            tracing::warn!(
+            logging::warn!(
                 node = %self.association.config.peer_name,
                 "dropping a reply: too much data is waiting for the peer to acknowledge it"
             );

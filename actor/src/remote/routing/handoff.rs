@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use greenroom_resilience::logging;
 use tokio::time::{Instant, sleep};
 
 use super::host::Host;
@@ -94,7 +95,7 @@ impl Resident {
         let is_passivated = header.stats.state() == ActorState::Passivated;
 
         if now - since >= limit && !header.has_flag(flag::KILL) {
-            tracing::warn!(
+            logging::warn!(
                 actor = %cell.path(), ?limit,
                 "killing an actor that did not stop in time while its shard is moving"
             );

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
+use greenroom_resilience::logging;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use super::any_message::AnyMessage;
@@ -205,7 +206,7 @@ impl Pump {
                 && let Some(suppressed) = self.router.warnings.lock().admit()
             {
                 let owner = shard.route.owner.as_ref().map(|owner| &owner.node);
-                tracing::warn!(
+                logging::warn!(
                     actor_type = self.router.name(),
                     shard = self.shard,
                     ?owner,

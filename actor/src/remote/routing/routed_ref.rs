@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
+use greenroom_resilience::logging;
+
 use super::any_message::{GetFn, erase_routed, map_envelope, map_undelivered, restore_routed};
 use super::host::Admission;
 use super::router::Router;
@@ -74,7 +76,7 @@ impl<M: RemoteMessage> RoutedRef<M> {
     fn send(&self, mut envelope: Envelope<M>, admission: Admission) -> Result<(), Undelivered<M>> {
         // Otherwise the result would depend on where the shard is at the moment.
         if envelope.message.is_local() {
-            tracing::error!(
+            logging::error!(
                 target = %self.path(), message_type = M::NAME,
                 "cannot send a local message through a sharded reference; use `Context::myself`"
             );

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
@@ -172,7 +173,7 @@ where
             result => {
                 let actor_type = local.name();
                 let error = result.map(|decoded| decoded.map(Result::err));
-                tracing::error!(actor_type, ?error, "cannot create a sharded actor");
+                logging::error!(actor_type, ?error, "cannot create a sharded actor");
                 Err(RefusalReason::Unprocessable)
             }
         }

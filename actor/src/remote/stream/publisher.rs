@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::StreamExt;
+use greenroom_resilience::logging;
 use tokio::task::coop::consume_budget;
 use tokio::time::timeout;
 
@@ -76,7 +77,7 @@ async fn run<T: Message>(
     let (subscription, is_late) = match timeout(subscribe_timeout, receiver.recv()).await {
         Ok(subscription) => (subscription, false),
         Err(_) => {
-            tracing::warn!(
+            logging::warn!(
                 item_type = std::any::type_name::<T>(),
                 timeout = ?subscribe_timeout,
                 "dropping the source of a stream that its receiver has not polled"

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom_machine::NodeName;
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -90,15 +91,15 @@ impl TlsIdentity {
             has_failed = result.is_err();
 
             match result {
-                Ok(true) => tracing::info!(%node, %path, "TLS credentials reloaded"),
+                Ok(true) => logging::info!(%node, %path, "TLS credentials reloaded"),
                 Ok(false) => {}
                 Err(error) if may_warn && warnings.admit().is_some() => {
-                    tracing::warn!(
+                    logging::warn!(
                         %node, %path, %error,
                         "failed to reload TLS credentials; keeping the current ones"
                     );
                 }
-                Err(error) => tracing::debug!(%node, %path, %error, "TLS reload failed"),
+                Err(error) => logging::debug!(%node, %path, %error, "TLS reload failed"),
             }
         }
     }

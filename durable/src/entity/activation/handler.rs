@@ -7,9 +7,10 @@ use std::time::Duration;
 use greenroom::Failure;
 use greenroom::panic::catch_panic;
 use greenroom_resilience::deadline::Deadline;
+use greenroom_resilience::logging;
 use tokio::time::timeout;
+use tracing::Span;
 use tracing::field::Empty;
-use tracing::{Span, info_span};
 
 use super::Activation;
 use crate::entity::context::{HostLink, NewTimer, Scope};
@@ -67,7 +68,7 @@ impl<'a> Origin<'a> {
             return Span::none();
         }
 
-        let span = info_span!(
+        let span = logging::info_span!(
             "command",
             entity_type,
             key,

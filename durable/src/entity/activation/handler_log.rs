@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use greenroom_resilience::logging;
 
 use super::handler::Origin;
 use crate::engine::Counter;
@@ -118,7 +119,7 @@ impl EntityHost {
             Err(error) => error.to_string(),
         });
 
-        tracing::warn!(
+        logging::warn!(
             entity_type = &**self.name(),
             key,
             handler = self.registered.handler_name(&body.payload),
@@ -136,7 +137,7 @@ impl EntityHost {
 
         if let Some(suppressed) = self.engine.admit_warning("handler timeout") {
             let entity_type = &**self.name();
-            tracing::warn!(
+            logging::warn!(
                 entity_type,
                 handler,
                 ?limit,
@@ -148,7 +149,7 @@ impl EntityHost {
     }
 
     fn log_command(&self, key: &str, command: &[u8], kind: CommandKind<'_>, outcome: &str) {
-        tracing::trace!(
+        logging::trace!(
             target: TARGET,
             entity_type = &**self.name(),
             key,

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use greenroom_resilience::logging;
+
 use super::preparation::Prepared;
 use super::{Activation, run_user_code};
 use crate::entity::host::EntityHost;
@@ -35,7 +37,7 @@ impl Activation {
                     let entity_type = &**host.name();
                     let key = &**key;
                     let error = refusal.text();
-                    tracing::warn!(
+                    logging::warn!(
                         entity_type,
                         key,
                         error,

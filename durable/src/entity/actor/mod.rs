@@ -19,6 +19,7 @@ mod task_control;
 use std::sync::Arc;
 
 use greenroom::{Actor, ActorResult, Context, StopReason};
+use greenroom_resilience::logging;
 use tokio::time::Instant;
 
 use super::activation::Activation;
@@ -308,7 +309,7 @@ impl EntityActor {
         {
             let entity_type = &**self.host.name();
             let key = &*self.key;
-            tracing::error!(entity_type, key, error, suppressed, "{what}");
+            logging::error!(entity_type, key, error, suppressed, "{what}");
         }
     }
 

@@ -10,6 +10,7 @@ use std::ops::Range;
 
 use greenroom::codec::CodecError;
 use greenroom_protocols::host::Retry;
+use greenroom_resilience::logging;
 use tokio::time::sleep;
 
 use super::EntityActor;
@@ -102,7 +103,7 @@ impl EntityActor {
             let replayed = activation.revision - marks.deleted;
             if replayed.is_multiple_of(PAGE_LEN) && host.engine.admit_warning("rebuild").is_some() {
                 let entity_type = &**host.name();
-                tracing::info!(
+                logging::info!(
                     entity_type,
                     key,
                     replayed,

@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use greenroom::codec::CodecError;
+use greenroom_resilience::logging;
 use tracing::Span;
 
 use super::EntityActor;
@@ -62,7 +63,7 @@ impl EntityActor {
 
         let entity_type = &**self.host.name();
         let key = &*self.key;
-        tracing::info!(
+        logging::info!(
             entity_type,
             key,
             revision,
@@ -103,7 +104,7 @@ impl EntityActor {
 
         let entity_type = &**self.host.name();
         let key = &*self.key;
-        tracing::warn!(
+        logging::warn!(
             entity_type,
             key,
             is_forced,

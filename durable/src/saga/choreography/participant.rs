@@ -6,6 +6,7 @@ use bytes::Bytes;
 use greenroom::Failure;
 use greenroom::codec::{self, CodecError};
 use greenroom_protocols_core::saga::{IdempotencyKey, Progress, StepAction, StepKind, StepStatus};
+use greenroom_resilience::logging;
 use serde::{Deserialize, Serialize};
 
 use super::Service;
@@ -227,7 +228,7 @@ impl Participant {
             Ok(result) if result.len() > limit => {
                 let step = &*self.step;
                 let size = result.len();
-                tracing::error!(
+                logging::error!(
                     saga.id,
                     step,
                     size,

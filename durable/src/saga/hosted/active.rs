@@ -20,9 +20,10 @@ use greenroom_protocols_core::saga::{
     AbortCause, Input, Saga, SagaLogRecord, SagaOutcome, SignalState, StepKind, StepOutcome,
     StepState,
 };
+use greenroom_resilience::logging;
 use tokio::time::{Instant, timeout};
-use tracing::field::{Empty, display};
-use tracing::{Span, info_span};
+use tracing::Span;
+use tracing::field::Empty;
 
 use super::host::{Resumable, SagaHost};
 use super::stored::{Entry, Failures, Outcome, Place, Start, aborted, waiting_step};
@@ -446,7 +447,7 @@ impl Active {
         let step = self.definition.graph.name_of(step);
         let action = handler.name();
         let name = format!("{sagas} {action} {step}");
-        let span = info_span!(
+        let span = logging::info_span!(
             parent: None, "step",
             sagas, saga, step, action, otel.name = name, otel.status_description = Empty
         );
@@ -661,7 +662,7 @@ impl Active {
         let saga = &*self.id;
         let step = self.definition.graph.name_of(step);
         let size = value.len();
-        tracing::error!(
+        logging::error!(
             saga,
             step,
             size,
@@ -688,7 +689,7 @@ impl Active {
         {
             let saga = &*self.id;
             let step = self.definition.graph.name_of(step);
-            tracing::warn!(
+            logging::warn!(
                 sagas = &*sagas.name,
                 saga,
                 step,
@@ -705,7 +706,7 @@ impl Active {
 
         let saga = &*self.id;
         let name = self.definition.graph.name_of(step);
-        tracing::debug!(saga, step = name, error, "saga step attempt failed");
+        logging::debug!(saga, step = name, error, "saga step attempt failed");
 
         let failures = self.errors.entry(step).or_default();
         failures.attempts = failures.attempts.saturating_add(1);
@@ -812,7 +813,10 @@ async fn guard(
     let late = |_| attempt_timed_out(limit);
     let result = timeout(limit, call).await.map_err(late).flatten();
     if let Err(error) = &result {
-        span.record("otel.status_description", display(error));
+        span.record(
+            "otel.status_description",
+            logging::escaped(format_args!("{error}")),
+        );
     }
     result
 }
@@ -832,7 +836,7 @@ fn log_step(
         Err(_) => "has an unknown outcome",
     };
 
-    tracing::trace!(
+    logging::trace!(
         target: TARGET,
         sagas,
         saga,

@@ -13,9 +13,10 @@ use greenroom::codec::CodecError;
 use greenroom::{Actor, ActorResult, Context, Failure, SpawnError, StopReason};
 use greenroom_protocols::host::Retry;
 use greenroom_protocols_core::saga::SagaPlan;
+use greenroom_resilience::logging;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
-use tracing::{Instrument, Span, info_span};
+use tracing::{Instrument, Span};
 
 use super::client::SagaClient;
 use super::partition::SagaPartition;
@@ -154,7 +155,7 @@ impl SagaHost {
                         && let Some(suppressed) = self.engine.admit_warning("partition")
                     {
                         let sagas = &*self.name;
-                        tracing::error!(
+                        logging::error!(
                             sagas,
                             partition,
                             error,
@@ -256,7 +257,7 @@ impl SagaHost {
         let tracer = self.engine.node.system.tracer();
         let sagas = &*self.name;
         let span = if tracer.is_enabled() {
-            info_span!(
+            logging::info_span!(
                 "start",
                 sagas,
                 saga = id,

@@ -12,6 +12,7 @@ use futures::stream::FuturesUnordered;
 use greenroom_machine::Machine;
 use greenroom_protocols::internal::cluster_id_of;
 use greenroom_protocols_core::saga::{Input, Output, SagaOutcome};
+use greenroom_resilience::logging;
 use tokio::sync::mpsc;
 use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
@@ -500,7 +501,7 @@ impl SagaPartition {
             .find(|failed| failed.step == step)
             .map(|failed| &failed.error);
 
-        tracing::error!(
+        logging::error!(
             saga = id,
             step,
             error,

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use greenroom_protocols_core::saga::{
     AbortCause, Input, Saga, SagaLogRecord, SagaOutcome, SignalState,
 };
+use greenroom_resilience::logging;
 
 use super::active::Active;
 use super::partition::{PendingLoad, SagaPartition};
@@ -109,7 +110,7 @@ impl SagaPartition {
     pub(super) fn report_suspended(&mut self, id: &Arc<str>, reason: &str) {
         if let Some(suppressed) = self.sagas.engine.admit_warning("suspended") {
             let error = Denial::Suspended(reason.to_owned()).into_error(id);
-            tracing::error!(suppressed, "{error}");
+            logging::error!(suppressed, "{error}");
         }
 
         self.gauges().stuck.lock().insert(Arc::clone(id));

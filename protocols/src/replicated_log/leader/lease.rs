@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::future::select;
 use greenroom_protocols_core::raft::GroupId;
 use greenroom_protocols_core::{Epoch, Fenced, Health};
+use greenroom_resilience::logging;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -297,7 +298,7 @@ impl LeaderLease {
 
         // A task reports by itself that it is cancelled.
         if timeout(stop_grace, stopped).await.is_err() && work != Work::Task {
-            tracing::warn!(
+            logging::warn!(
                 ?stop_grace,
                 "a singleton has not stopped in time, and is killed; raise \
                  `SystemBuilder::stop_grace` if it needs longer"

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::join;
 use greenroom::{ShutdownPhase, System};
 use greenroom_protocols_core::Health;
+use greenroom_resilience::logging;
 use tokio::time::timeout;
 
 use super::lease::Work;
@@ -66,7 +67,7 @@ async fn resign(log: &dyn AnyBackend) {
 
     let hand_over = wait_while(|| lease.changed(), must_hand_over);
     if timeout(limit, hand_over).await.is_err() {
-        tracing::warn!(?log, "no other node has taken over the leadership");
+        logging::warn!(?log, "no other node has taken over the leadership");
     }
 
     // The election may need this node's vote.

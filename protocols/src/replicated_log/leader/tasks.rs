@@ -12,6 +12,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
 use greenroom::panic::catch_panic;
 use greenroom::{ActorRef, Failure, System};
+use greenroom_resilience::logging;
 use tokio::time::{Instant, sleep};
 
 use super::lease::{LeaderInfo, LeaderLease, Leadership, Work};
@@ -196,7 +197,7 @@ impl LeaderElection {
             select(pin!(overdue), pin!(leadership.lost())).await;
 
             if is_stopping {
-                tracing::warn!(
+                logging::warn!(
                     ?stop_grace,
                     "a leader's task has not finished in time, and is cancelled; let it return \
                      after `Leadership::stopping`, or raise `SystemBuilder::stop_grace`"
@@ -223,7 +224,7 @@ fn restart_delay(restarts: &mut Retry, started_at: Instant, failure: &Failure) -
     }
 
     let delay = restarts.next_delay();
-    tracing::error!(
+    logging::error!(
         failure = format_args!("{failure:#}"),
         restarts = restarts.retries(),
         ?delay,

@@ -22,8 +22,8 @@ use futures::future::{Either, select};
 use greenroom::remote::{Node, ReconnectingRef};
 use greenroom::{DEFAULT_TIMEOUT, Failure};
 use greenroom_protocols_core::raft::GroupId;
-use greenroom_resilience::Deadline;
 use greenroom_resilience::unstable::WarningLimiter;
+use greenroom_resilience::{Deadline, logging};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -138,7 +138,7 @@ impl Client {
             if retry.is_expired() {
                 let suppressed = self.state.lock().warnings.admit();
                 if let Some(suppressed) = suppressed {
-                    tracing::warn!(
+                    logging::warn!(
                         log = self.log, voter, %cause, suppressed,
                         "no voter serves the log; check that a majority of them is reachable"
                     );

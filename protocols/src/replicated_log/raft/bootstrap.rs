@@ -17,6 +17,7 @@ use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::{
     Configuration, GroupId, MemberKind, PersistentState, ReplicaId,
 };
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use tokio::time::{Instant, sleep};
 
@@ -143,7 +144,7 @@ pub(crate) async fn bootstrap(
                 missing.push(format!("{name} (it creates the log; see its warnings)"));
             }
 
-            tracing::warn!(
+            logging::warn!(
                 log, node = %local.node, waiting_for = missing.join(", "),
                 "log is waiting for members: all of them must be running for its first start"
             );

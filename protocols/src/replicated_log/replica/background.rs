@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use greenroom::{ActorResult, Failure};
 use greenroom_protocols_core::raft::{Input, Output, Raft, SnapshotChunkRequest, SnapshotMeta};
+use greenroom_resilience::logging;
 use tokio::sync::oneshot;
 
 use super::entry_loader::LoaderStep;
@@ -77,7 +78,7 @@ impl ReplicaHost {
                 self.snapshots.save = None;
                 // Halting would stop every replica at the same entry. The entries still hold all
                 // data.
-                tracing::error!(
+                logging::error!(
                     replica = %ctx.myself().path(), index, %error,
                     "snapshot failed; the log is not compacted and grows until one succeeds"
                 );
@@ -93,7 +94,7 @@ impl ReplicaHost {
                 self.logger.snapshot_installed(index);
 
                 if self.repair.on_restored() {
-                    tracing::info!(log = &*self.logger.group, "the damaged state is repaired");
+                    logging::info!(log = &*self.logger.group, "the damaged state is repaired");
                 }
 
                 self.resume(loaded.state, ctx)?;
@@ -219,7 +220,7 @@ impl ReplicaHost {
                 .map_err(|error| error.to_string())
                 .and_then(|chunk| chunk.map_err(|error| error.to_string()))
                 .unwrap_or_else(|error| {
-                    tracing::error!(error, "failed to read a Raft snapshot chunk for a follower");
+                    logging::error!(error, "failed to read a Raft snapshot chunk for a follower");
                     None
                 });
             DriverMsg::Input(Input::SnapshotChunkLoaded(request, chunk))

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::{Configuration, EntryId, Event};
+use greenroom_resilience::logging;
 
 /// Writes log lines with the group, node and term of one replica.
 #[derive(Clone)]
@@ -28,14 +29,14 @@ impl ReplicaLogger {
     pub(super) fn event(&self, event: &Event) {
         let Self { group, node, term } = self;
         match event {
-            Event::BecameLeader(_) => tracing::info!(%group, %node, term, "became Raft leader"),
+            Event::BecameLeader(_) => logging::info!(%group, %node, term, "became Raft leader"),
             Event::SteppedDown(reason) => {
-                tracing::info!(%group, %node, term, ?reason, "stepped down as Raft leader");
+                logging::info!(%group, %node, term, ?reason, "stepped down as Raft leader");
             }
             Event::LeaderChanged(leader) => {
-                tracing::info!(%group, %node, term, leader = %leader.node, "Raft leader changed");
+                logging::info!(%group, %node, term, leader = %leader.node, "Raft leader changed");
             }
-            event => tracing::debug!(%group, %node, term, ?event, "Raft event"),
+            event => logging::debug!(%group, %node, term, ?event, "Raft event"),
         }
     }
 
@@ -49,7 +50,7 @@ impl ReplicaLogger {
             .members()
             .map(|(id, kind)| format!("{}:{kind:?}", id.node))
             .collect();
-        tracing::info!(
+        logging::info!(
             group = %self.group, node = %self.node, term = entry.term, index = entry.index,
             members = members.join(","), "Raft membership changed"
         );
@@ -57,11 +58,11 @@ impl ReplicaLogger {
 
     pub(super) fn snapshot_taken(&self, index: u64, bytes: u64) {
         let Self { group, node, term } = self;
-        tracing::info!(%group, %node, term, index, bytes, "Raft snapshot taken");
+        logging::info!(%group, %node, term, index, bytes, "Raft snapshot taken");
     }
 
     pub(super) fn snapshot_installed(&self, index: u64) {
         let Self { group, node, term } = self;
-        tracing::info!(%group, %node, term, index, "Raft snapshot installed");
+        logging::info!(%group, %node, term, index, "Raft snapshot installed");
     }
 }

@@ -17,6 +17,7 @@ use greenroom_protocols_core::raft::{
     self, CommittedEntries, Entry, Event, Input, MemberKind, Message, Output, Payload, Raft,
     SnapshotChunkRequest, StorageWrite,
 };
+use greenroom_resilience::logging;
 use tokio::sync::Notify;
 
 use super::clients::other_leader;
@@ -484,7 +485,7 @@ impl ReplicaHost {
         }
 
         match &event {
-            Event::Removed(_) => tracing::warn!(
+            Event::Removed(_) => logging::warn!(
                 "this replica was removed from its Raft group; to rejoin, restart the node \
                  with an empty journal"
             ),
@@ -585,7 +586,7 @@ impl ReplicaHost {
             .disk_watchdog
             .check_stalled(raft.persisted_seq(), are_descriptors_exhausted);
         if is_stalled {
-            tracing::error!("the journal has completed no write for 10 s: check its storage");
+            logging::error!("the journal has completed no write for 10 s: check its storage");
             return Ok(Some(Input::PersistFailed(raft.persisted_seq() + 1)));
         }
 

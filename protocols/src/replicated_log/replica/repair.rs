@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use greenroom::{ActorResult, Failure, Reply};
 use greenroom_protocols_core::raft::{Input, Integrity, MemberKind, Raft};
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -176,11 +177,11 @@ impl ReplicaHost {
             && repair.reminders.admit().is_some()
         {
             let log = &*self.logger.group;
-            tracing::error!(log, %damage, "the state of the replica is damaged");
+            logging::error!(log, %damage, "the state of the replica is damaged");
 
             if repair.lacks_room && has_other_voter(raft) {
                 let missing_mib = missing.div_ceil(1 << 20);
-                tracing::error!(
+                logging::error!(
                     log,
                     missing_mib,
                     "the repair waits for room; enlarge the disk"
@@ -250,7 +251,7 @@ impl ReplicaHost {
         let pass = async move {
             let tables = tables.await.map_err(|_| ProposeError::Stopped)??;
             store.verify(snapshot, tables, rate).await.map_err(|error| {
-                tracing::warn!(%error, "cannot verify the files of a replica");
+                logging::warn!(%error, "cannot verify the files of a replica");
                 ProposeError::Overloaded
             })
         };

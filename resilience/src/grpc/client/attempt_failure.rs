@@ -13,6 +13,7 @@ use tonic::{Code, ConnectError, Status, TimeoutExpired};
 use crate::classification::Classification;
 use crate::grpc::Pushback;
 use crate::http::StatusClassifier;
+use crate::logging;
 use crate::pipeline::{CallError, Classify};
 
 const STATUS_DETAILS: &str = "grpc-status-details-bin";
@@ -164,7 +165,7 @@ fn remove_invalid_details(trailers: &mut HeaderMap) {
     let mut metadata = MetadataMap::from_headers(mem::take(trailers));
     let details = metadata.get_bin(STATUS_DETAILS);
     if details.is_some_and(|details| details.to_bytes().is_err()) {
-        tracing::warn!("ignoring {STATUS_DETAILS} in a gRPC response: the value is not base64");
+        logging::warn!("ignoring {STATUS_DETAILS} in a gRPC response: the value is not base64");
         metadata.remove_bin(STATUS_DETAILS);
     }
 

@@ -4,6 +4,7 @@ use parking_lot::Mutex;
 use tracing::level_filters::LevelFilter;
 
 use super::event::EventKind;
+use crate::logging;
 use crate::warning_limiter::WarningLimiter;
 
 /// The rate limit for breaker transitions. Ten keyed breakers that open at once are all logged.
@@ -50,9 +51,9 @@ impl EventLogger {
             EventKind::BreakerHalfOpened | EventKind::BreakerClosed
         );
         if is_recovery {
-            tracing::info!(pipeline, suppressed, "{policy} {kind}");
+            logging::info!(pipeline, suppressed, "{policy} {kind}");
         } else {
-            tracing::warn!(pipeline, suppressed, "{policy} {kind}");
+            logging::warn!(pipeline, suppressed, "{policy} {kind}");
         }
     }
 }
