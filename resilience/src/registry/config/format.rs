@@ -19,7 +19,7 @@ impl Format {
     /// Returns the format given by the extension of `file`.
     pub(super) fn of(file: &str) -> Option<Self> {
         let (_, extension) = file.rsplit_once('.')?;
-        match extension {
+        match extension.to_ascii_lowercase().as_str() {
             "toml" => Some(Self::Toml),
             "json" => Some(Self::Json),
             _ => None,

@@ -52,7 +52,7 @@ fn other_notations_are_refused() {
         ("timeout = '1:30'", "a duration such as"),
         ("timeout = '1m30'", "a duration such as"),
         ("timeout = '500MS'", "a duration such as"),
-        ("timeout = 'PT1M'", "a duration such as"),
+        ("timeout = 'PT5S'", "a duration such as"),
         ("timeout = 500", "a duration such as"),
         ("rate_limit.permits = '100/s'", "an integer"),
         ("rate_limit = { permits = 1, burst = '1M' }", "integer"),
@@ -68,7 +68,7 @@ fn other_notations_are_refused() {
 
 #[test]
 fn files_from_windows_are_read_like_clean_ones() {
-    for (file, text) in [("a.toml", TOML), ("a.json", JSON)] {
+    for (file, text) in [("a.toml", TOML), ("a.json", JSON), ("A.TOML", TOML)] {
         let registry = Registry::new();
         registry.load_str(file, text).unwrap();
 
