@@ -51,10 +51,48 @@ impl<'de> Deserialize<'de> for Size {
         let text = String::deserialize(value).unwrap_or_default();
         let has_unit = text.ends_with(|last: char| last.is_ascii_alphabetic());
         match text.parse::<ByteSize>() {
+            Ok(_) if has_ambiguous_unit(&text) => Err(Error::custom(
+                r#"the unit is ambiguous; write it as in "512MiB" or "512MB""#,
+            )),
             Ok(size) if has_unit => Ok(Self(size.as_u64())),
             _ => Err(Error::custom(
                 r#"expected a size with a unit, such as "512MiB""#,
             )),
+        }
+    }
+}
+
+/// `M` is 2²⁰ bytes for Docker and 10⁶ for Kubernetes, where `m` is 0.001. `Mb` is a megabit.
+fn has_ambiguous_unit(size: &str) -> bool {
+    let unit = size.trim_start_matches(|character: char| !character.is_ascii_alphabetic());
+    match unit.as_bytes() {
+        [letter] => !letter.eq_ignore_ascii_case(&b'B'),
+        [prefix, b'b'] => prefix.is_ascii_uppercase(),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::de::value::{Error, StrDeserializer};
+
+    use super::*;
+
+    #[test]
+    fn sizes_are_never_misread() {
+        let parse = |text| Size::deserialize(StrDeserializer::<Error>::new(text));
+        for (text, bytes) in [
+            ("2MiB", 2 * MIB),
+            ("2 Gi", 2 * GIB),
+            ("2MB", 2_000_000),
+            ("0B", 0),
+        ] {
+            assert_eq!(parse(text).unwrap().0, bytes, "{text}");
+        }
+
+        for text in ["512M", "512m", "1 G", "100Mb", "512", "1,5GiB"] {
+            let error = parse(text).err().expect("the size is refused");
+            assert!(error.to_string().contains("512MiB"), "{text}: {error}");
         }
     }
 }

@@ -170,6 +170,10 @@ struct HumanDuration(Duration);
 impl<'de> Deserialize<'de> for HumanDuration {
     fn deserialize<D: Deserializer<'de>>(value: D) -> Result<Self, D::Error> {
         let text = String::deserialize(value).unwrap_or_default();
+        if let Some(ambiguity) = parsing::duration_ambiguity(&text) {
+            return Err(Error::custom(ambiguity));
+        }
+
         parsing::duration(&text)
             .map(Self)
             .ok_or_else(|| Error::custom(r#"expected a duration with a unit, such as "500ms""#))

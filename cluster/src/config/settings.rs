@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use greenroom::remote::{IdentityError, TlsIdentity};
+use greenroom::remote::{IdentityError, TlsIdentity, pem};
 use greenroom_protocols::replicated_log::RaftConfig;
 use greenroom_protocols::sharding::ShardingConfig;
 use greenroom_protocols::two_phase::TwoPhaseConfig;
@@ -15,7 +15,7 @@ use super::etcd::{EtcdConfig, Password};
 use super::expected_voters::ExpectedVoters;
 use super::health::HealthConfig;
 use super::kubernetes::KubernetesConfig;
-use super::memory::MemoryConfig;
+use super::memory::{MemoryConfig, MemoryLimits};
 use super::origins::Origins;
 use super::postgres::PostgresConfig;
 use crate::error::ClusterError;
@@ -137,11 +137,15 @@ impl Default for Config {
 impl Config {
     /// Returns `memory.budget` in bytes.
     pub(crate) fn memory_budget(&self) -> usize {
+        self.memory.budget(self.memory_limits())
+    }
+
+    fn memory_limits(&self) -> MemoryLimits {
         #[cfg(feature = "testkit")]
         if self.monitor.is_some() {
-            return self.memory.without_container().budget();
+            return MemoryLimits::default();
         }
-        self.memory.budget()
+        MemoryLimits::of_this_process()
     }
 
     /// Returns whether `postgres.url` or `postgres.databases` is set.
@@ -225,6 +229,7 @@ impl Config {
             return refuse("sharding.buffer_size", "use a number above 0".to_owned());
         }
 
+        self.memory.validate(self.memory_limits())?;
         self.health.validate()?;
         self.validate_shards()
     }
@@ -312,9 +317,9 @@ impl TlsConfig {
 
         let identity = TlsIdentity::from_files(certificate?, key?, ca?).map_err(|error| {
             let unreadable = match &error {
-                IdentityError::Read { path, .. } => {
-                    files.iter().find(|(_, file)| file.as_ref() == Some(path))
-                }
+                IdentityError::Read { path, .. } => files
+                    .iter()
+                    .find(|(_, file)| file.as_deref().map(pem::printable_path) == Some(path)),
                 _ => None,
             };
 

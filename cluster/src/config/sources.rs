@@ -2,7 +2,9 @@
 
 use std::iter::once;
 
-use greenroom_resilience::unstable::parsing::{MAX_NESTING, excessive_nesting, rename_types};
+use greenroom_resilience::unstable::parsing::{
+    MAX_NESTING, excessive_nesting, explain_syntax_error, rename_types,
+};
 use serde::Deserialize;
 use serde::de::value::MapDeserializer;
 use toml::de::{DeTable, Deserializer};
@@ -16,10 +18,11 @@ use crate::error::ClusterError;
 impl Config {
     /// Applies the settings in `text`. `source` names the text in errors.
     pub(crate) fn apply_toml(&mut self, text: &str, source: &str) -> Result<(), ClusterError> {
-        let location = |offset: usize| {
+        let line = |offset: usize| {
             let newlines = text.bytes().take(offset).filter(|byte| *byte == b'\n');
-            format!("{source}, line {}", newlines.count() + 1)
+            newlines.count() + 1
         };
+        let location = |offset| format!("{source}, line {}", line(offset));
 
         if let Some(offset) = excessive_nesting(text) {
             return Err(ClusterError::Read {
@@ -29,9 +32,12 @@ impl Config {
         }
 
         // The `Display` of a TOML error quotes the line, which may contain a secret.
-        let root = DeTable::parse(text).map_err(|error| ClusterError::Read {
-            location: location(error.span().map_or(text.len(), |span| span.start)),
-            reason: error.message().to_owned(),
+        let root = DeTable::parse(text).map_err(|error| {
+            let offset = error.span().map_or(text.len(), |span| span.start);
+            ClusterError::Read {
+                location: location(offset),
+                reason: explain_syntax_error(error.message(), text, line(offset)),
+            }
         })?;
 
         let sections = root.get_ref();

@@ -4,8 +4,8 @@ mod certificate_name;
 #[cfg(any(test, feature = "testkit"))]
 pub(super) mod memory;
 mod node_key;
-pub(super) mod secret;
 pub mod pem;
+pub(super) mod secret;
 pub(super) mod tcp;
 #[cfg(any(test, feature = "test-ca"))]
 mod test_ca;
