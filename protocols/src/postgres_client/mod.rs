@@ -6,6 +6,7 @@ mod password;
 #[doc(hidden)]
 pub mod placement;
 pub(crate) mod pool;
+mod privileges;
 mod shard_range;
 mod tls;
 mod url;

@@ -19,6 +19,7 @@ use tokio_postgres::{Client, Row};
 use super::connection::Connection;
 use super::connector::Connector;
 use super::placement::{Placement, Record, check_schema_privilege};
+use super::privileges::create_private;
 use super::{Postgres, PostgresError};
 use crate::host::Retry;
 
@@ -325,6 +326,9 @@ impl PostgresPool {
     /// Runs `sql` unless `table` exists, so a role without `CREATE` can use existing tables.
     /// Processes that race run it one after the other, so it must use `IF NOT EXISTS`.
     ///
+    /// The new schemas, and the new objects whose names start with `greenroom_`, lose their default
+    /// privileges in the same transaction.
+    ///
     /// # Errors
     ///
     /// Fails if the database cannot be reached or `sql` fails.
@@ -350,9 +354,12 @@ impl PostgresPool {
 
         let transaction = self.begin().await?;
         let query = format!("SELECT {lookup}($1) IS NULL");
-        let row = transaction
-            .query_typed_one(&query, &[(&name, Type::TEXT)])
-            .await?;
+        let ((), row) = pipelined(
+            // What the previous holder of the lock has created must not seem new.
+            transaction.batch_execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED"),
+            transaction.query_typed_one(&query, &[(&name, Type::TEXT)]),
+        )
+        .await?;
         let is_missing: bool = row.try_get(0)?;
 
         if is_missing {
@@ -363,8 +370,10 @@ impl PostgresPool {
             // The advisory lock does not refresh the session's catalog cache, which now says that
             // the object is missing. Locking a table does.
             let refresh = "SELECT FROM pg_catalog.pg_namespace LIMIT 1";
-            let statements = format!("{lock}; {refresh}; {sql}");
+            let statements = format!("{lock}; {refresh}");
             transaction.batch_execute(&statements).await?;
+
+            create_private(&transaction, sql).await?;
         }
 
         transaction.finish("COMMIT").await
@@ -489,7 +498,8 @@ where
         if error.is_transient()
             && let Some(suppressed) = warnings.admit()
         {
-            tracing::warn!(%error, suppressed, "PostgreSQL is unavailable; retrying");
+            let error = error.to_string();
+            tracing::warn!(error, suppressed, "PostgreSQL is unavailable; retrying");
         }
         error.is_transient()
     };

@@ -63,7 +63,8 @@ pub struct PostgresEntityStore {
 }
 
 impl PostgresEntityStore {
-    /// The SQL statements that create the store's tables, functions and views.
+    /// The SQL statements that create the store's tables, functions and views. Unlike
+    /// [`open`](Self::open), they leave the default privileges to the role that runs them.
     pub const SCHEMA_SQL: &'static str = SCHEMA_SQL;
 
     /// Opens the store, which uses up to four connections.
