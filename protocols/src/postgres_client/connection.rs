@@ -47,7 +47,8 @@ impl Connection {
                     Ok(AsyncMessage::Notice(notice)) => on_notice(&notice, &flag),
                     Ok(_) => {}
                     Err(error) => {
-                        tracing::debug!(%error, "lost a PostgreSQL connection");
+                        let error = error.to_string();
+                        tracing::debug!(error, "lost a PostgreSQL connection");
                         return;
                     }
                 }
@@ -86,7 +87,7 @@ fn on_notice(notice: &DbError, has_skipped_standby: &AtomicBool) {
     if notice.routine() == Some(STANDBY_WAIT) {
         has_skipped_standby.store(true, Ordering::Release);
     }
-    tracing::debug!(%notice, "PostgreSQL has sent a notice");
+    tracing::debug!(notice = notice.to_string(), "PostgreSQL has sent a notice");
 }
 
 impl Deref for Connection {

@@ -20,9 +20,11 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::config::{Host, TargetSessionAttrs};
+use tokio_postgres::error::SqlState;
 use tokio_postgres::{Config, Error};
 
 use super::connection::Connection;
+use super::password::likely_mistake;
 use super::{Postgres, PostgresError};
 
 /// How long a host has to itself. A healthy one answers within that time, so it stays in use.
@@ -148,7 +150,7 @@ impl Connector {
             config
                 .connect(self.postgres.tls.clone())
                 .await
-                .map_err(|error| self.explain(error))
+                .map_err(|error| self.explain(error, &config))
         };
 
         let late = |_| PostgresError::Unavailable(format!("no connection within {limit:?}"));
@@ -157,15 +159,32 @@ impl Connector {
     }
 
     /// Makes a wrong password transient if it can change, because it may not have been updated yet.
-    fn explain(&self, error: Error) -> PostgresError {
+    /// Adds the likely mistake in the password of `config`.
+    fn explain(&self, error: Error, config: &Config) -> PostgresError {
         // Class 28 of SQLSTATE is "invalid authorization specification".
-        match error.as_db_error() {
-            Some(refusal)
-                if self.postgres.password.is_some() && refusal.code().code().starts_with("28") =>
-            {
-                PostgresError::Unavailable(refusal.message().to_owned())
+        let refusal = error.as_db_error();
+        let Some(refusal) = refusal.filter(|refusal| refusal.code().code().starts_with("28"))
+        else {
+            return error.into();
+        };
+
+        let can_change = self.postgres.password.is_some();
+        let mistake = if *refusal.code() != SqlState::INVALID_PASSWORD {
+            None
+        } else if self.postgres.is_password_decoded && !can_change {
+            Some("the password in the URL was percent-decoded, so write a `%` in it as `%25`")
+        } else {
+            config.get_password().and_then(likely_mistake)
+        };
+
+        let message = refusal.message();
+        match (mistake, can_change) {
+            (Some(mistake), true) => PostgresError::Unavailable(format!("{message}; {mistake}")),
+            (None, true) => PostgresError::Unavailable(message.to_owned()),
+            (Some(mistake), false) => {
+                PostgresError::config_caused_by(format!("{message}; {mistake}"), error)
             }
-            _ => error.into(),
+            (None, false) => error.into(),
         }
     }
 
@@ -191,8 +210,7 @@ impl Connector {
 }
 
 fn is_full(error: &PostgresError) -> bool {
-    let too_many = &tokio_postgres::error::SqlState::TOO_MANY_CONNECTIONS;
-    error.code() == Some(too_many)
+    error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS)
 }
 
 fn host_name(config: &Config, host: usize) -> String {

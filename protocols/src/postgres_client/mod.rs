@@ -48,6 +48,8 @@ pub struct Postgres {
     tls: MakeRustlsConnect,
     /// Overrides the password in `config`.
     password: Option<PasswordSource>,
+    /// Whether percent-decoding has changed the password in `config`.
+    is_password_decoded: bool,
     /// Shared by all clones.
     current: Arc<CurrentHost>,
     /// The schema of the tables, as a quoted identifier.
@@ -217,11 +219,13 @@ impl Postgres {
     /// # Errors
     ///
     /// [`PostgresError::Config`] if a parameter is unknown or invalid, or a file cannot be read.
+    /// It quotes no part of a password or a key.
     pub fn new(url: &str) -> Result<Self, PostgresError> {
         let url::Parsed {
             mut config,
             tls,
             password_file,
+            is_password_decoded,
         } = url::parse(url)?;
         let has_roots = tls.root_certificate.is_some();
         let (mode, tls) = tls.connector()?;
@@ -245,6 +249,7 @@ impl Postgres {
             config,
             tls,
             password: password_file.map(password::from_file).transpose()?,
+            is_password_decoded,
             current: Arc::default(),
             schema: None,
             max_connections: 16,

@@ -1,17 +1,16 @@
 //! TLS with the semantics of libpq's `sslmode`.
 
+use std::path::Path;
 use std::sync::Arc;
 
+use greenroom::remote::pem::{self, PemError};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{
     WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature,
     verify_tls13_signature_with_raw_key,
 };
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{
-    CertificateDer, PrivateKeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
-};
+use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use tokio_postgres::config::SslMode;
@@ -78,15 +77,11 @@ impl TlsOptions {
         let mut config = match (&self.certificate, &self.key) {
             (None, None) => builder.with_no_client_auth(),
             (Some(certificate), Some(path)) => {
-                let key = PrivateKeyDer::from_pem_file(path).map_err(|error| {
-                    PostgresError::config_caused_by(
-                        format!("cannot read sslkey {path:?}: {error}"),
-                        error,
-                    )
-                })?;
+                let certificates = load("sslcert", certificate, pem::certificates)?;
+                let key = load("sslkey", path, pem::private_key)?;
 
                 builder
-                    .with_client_auth_cert(load("sslcert", certificate)?, key)
+                    .with_client_auth_cert(certificates, key)
                     .map_err(|error| {
                         PostgresError::config_caused_by(
                             format!("cannot use sslcert with sslkey: {error}"),
@@ -107,21 +102,19 @@ impl TlsOptions {
     }
 }
 
-fn load(parameter: &str, path: &str) -> Result<Vec<CertificateDer<'static>>, PostgresError> {
-    CertificateDer::pem_file_iter(path)
-        .and_then(Iterator::collect)
-        .map_err(|error| {
-            PostgresError::config_caused_by(
-                format!("cannot read {parameter} {path:?}: {error}"),
-                error,
-            )
-        })
+fn load<T>(
+    parameter: &str,
+    path: &str,
+    parse: fn(&[u8]) -> Result<T, PemError>,
+) -> Result<T, PostgresError> {
+    pem::load(Path::new(path), parse)
+        .map_err(|error| PostgresError::config_caused_by(format!("{parameter}: {error}"), error))
 }
 
 fn load_roots(source: &str) -> Result<RootCertStore, PostgresError> {
     let certificates = match source {
         "system" => rustls_native_certs::load_native_certs().certs,
-        path => load("sslrootcert", path)?,
+        path => load("sslrootcert", path, pem::certificates)?,
     };
 
     let mut roots = RootCertStore::empty();

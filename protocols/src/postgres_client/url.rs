@@ -1,5 +1,13 @@
-//! Extracts the libpq parameters that tokio-postgres 0.7 does not accept.
+//! Extracts the libpq parameters that tokio-postgres 0.7 does not accept, and explains mistakes.
+//!
+//! # Design
+//!
+//! A password with an unescaped delimiter spills into the host, the database or the next parameter,
+//! which errors and logs would then show. So such a URL is refused, and no error quotes a part that
+//! could belong to a password. That includes the errors of the driver's parser.
 
+use std::borrow::Cow;
+use std::error::Error as _;
 use std::path::PathBuf;
 
 use percent_encoding::percent_decode_str;
@@ -7,61 +15,83 @@ use tokio_postgres::Config;
 
 use super::PostgresError;
 use super::tls::TlsOptions;
-use crate::error_chain::format_chain;
+
+const ESCAPE_IN_URL: &str = "if the password has one of `@ / ? & %`, percent-encode it, as in \
+                             `%40` for `@`, or use `password_file`";
+
+const ESCAPE_IN_KEYWORDS: &str = "if the password is empty or has a space, put it in single \
+                                  quotes, and a backslash before each `'` and `\\` in it";
 
 #[derive(Debug)]
 pub(super) struct Parsed {
     pub(super) config: Config,
     pub(super) tls: TlsOptions,
     pub(super) password_file: Option<PathBuf>,
+    /// Whether percent-decoding has changed the password.
+    pub(super) is_password_decoded: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Syntax {
+    /// `postgres://ann@db/shop?a=1&b=2`
+    Url,
+    /// `a=1 b = 'two words'`
+    Keywords,
+}
+
+struct Parameter<'a> {
+    /// As written, with the key.
+    text: &'a str,
+    /// Without escapes and quotes.
+    value: String,
+}
+
+impl Parameter<'_> {
+    fn key(&self) -> Cow<'_, str> {
+        let key = self.text.split('=').next().unwrap_or_default();
+        percent_decode_str(key.trim()).decode_utf8_lossy()
+    }
 }
 
 /// Parses a URL or a `key=value` connection string. Errors never quote `url`, which may contain a
 /// password.
 pub(super) fn parse(url: &str) -> Result<Parsed, PostgresError> {
-    let trimmed = url.trim();
-    let is_url = trimmed.starts_with("postgres://") || trimmed.starts_with("postgresql://");
-    let has_scheme = url.split('=').next().is_some_and(|key| key.contains(':'));
-    if has_scheme && !is_url {
-        return Err(PostgresError::config(
-            "the URL must start with postgres:// or postgresql://",
-        ));
-    }
-
-    let (base, query) = split_query(trimmed);
-    let parameters = if is_url {
-        query_parameters(query)
-    } else {
-        keyword_parameters(url)
+    let url = url.trim_start_matches('\u{feff}');
+    let syntax = Syntax::of(url.trim())?;
+    let (base, parameters) = match syntax {
+        Syntax::Url => {
+            let (base, query) = split_query(url.trim());
+            (base, query_parameters(query))
+        }
+        Syntax::Keywords => ("", keyword_parameters(url)),
     };
+    check_password_is_separate(base, &parameters)?;
 
     let mut tls = TlsOptions::default();
     let mut password_file = None;
     let mut rest = Vec::new();
-    for (text, value) in parameters {
-        let key = text.split('=').next().unwrap_or_default().trim();
-        match &*percent_decode_str(key).decode_utf8_lossy() {
+    for parameter in &parameters {
+        let value = parameter.value.clone();
+        match &*parameter.key() {
             "sslmode" => tls.mode = Some(value),
             "sslrootcert" => tls.root_certificate = Some(value),
             "sslcert" => tls.certificate = Some(value),
             "sslkey" => tls.key = Some(value),
             "password_file" => password_file = Some(value.into()),
             "target_session_attrs" if value == "primary" => {
-                rest.push("target_session_attrs=read-write")
+                rest.push("target_session_attrs=read-write");
             }
-            _ => rest.push(text),
+            _ => {
+                // One at a time, to know which of them is at fault.
+                if let Err(error) = syntax.parse(base, &[&rest[..], &[parameter.text]].concat()) {
+                    return Err(syntax.explain(base, &parameters, parameter, &error));
+                }
+                rest.push(parameter.text);
+            }
         }
     }
 
-    let remainder = if is_url {
-        // tokio-postgres takes everything before an `@` for credentials, even in the query.
-        format!("{base}?{}", rest.join("&").replace('@', "%40"))
-    } else {
-        rest.join(" ")
-    };
-    let mut config = remainder
-        .parse::<Config>()
-        .map_err(|error| PostgresError::config_caused_by(format_chain(&error), error))?;
+    let mut config = syntax.parse(base, &rest).map_err(|_| invalid_base())?;
 
     // tokio-postgres refuses TLS without a host name, even if the name is not checked.
     if config.get_hosts().is_empty() {
@@ -77,11 +107,121 @@ pub(super) fn parse(url: &str) -> Result<Parsed, PostgresError> {
         return Err(PostgresError::config(reason));
     }
 
+    let is_verbatim = |password| str::from_utf8(password).is_ok_and(|text| url.contains(text));
+    let is_password_decoded =
+        syntax == Syntax::Url && !config.get_password().is_none_or(is_verbatim);
+
     Ok(Parsed {
         config,
         tls,
         password_file,
+        is_password_decoded,
     })
+}
+
+impl Syntax {
+    /// Fails for a text that has neither syntax.
+    fn of(url: &str) -> Result<Self, PostgresError> {
+        let is_url = url.starts_with("postgres://") || url.starts_with("postgresql://");
+        let has_scheme = url.split('=').next().is_some_and(|key| key.contains(':'));
+
+        let reason = if url.contains('\0') {
+            "the URL has a zero byte; if it is from a file in UTF-16, save that as UTF-8"
+        } else if url.starts_with(['"', '\'']) {
+            "the URL is in quotes, which some readers of env files keep; remove them"
+        } else if is_url && url.contains(['\r', '\n']) {
+            "the URL has a line break; check whether a secret that was put into it ends with one"
+        } else if is_url {
+            return Ok(Self::Url);
+        } else if has_scheme {
+            "the URL must start with postgres:// or postgresql://"
+        } else {
+            return Ok(Self::Keywords);
+        };
+
+        Err(PostgresError::config(reason))
+    }
+
+    fn parse(self, base: &str, parameters: &[&str]) -> Result<Config, tokio_postgres::Error> {
+        match self {
+            // tokio-postgres takes everything before an `@` for credentials, even in the query.
+            Self::Url => format!("{base}?{}", parameters.join("&").replace('@', "%40")).parse(),
+            Self::Keywords => parameters.join(" ").parse(),
+        }
+    }
+
+    /// Describes the `error` that the driver has reported on adding `faulty`, one of `all`.
+    fn explain(
+        self,
+        base: &str,
+        all: &[Parameter<'_>],
+        faulty: &Parameter<'_>,
+        error: &tokio_postgres::Error,
+    ) -> PostgresError {
+        if self.parse(base, &[]).is_err() {
+            return invalid_base();
+        }
+
+        // The driver fills this message with a constant, and not with the input.
+        let cause = error.source().map(ToString::to_string).unwrap_or_default();
+        if cause.starts_with("invalid value for option") {
+            return PostgresError::config(cause);
+        }
+
+        let index = all.element_offset(faulty).unwrap_or_default();
+        let follows_password = all[..=index].iter().any(|other| other.key() == "password");
+        let precedes_host = all[index..].iter().any(|other| other.text.contains('@'));
+
+        let key = faulty.key();
+        let is_word = key
+            .chars()
+            .all(|next| next.is_ascii_alphabetic() || next == '_');
+        // A password in base64 ends like a parameter without a value.
+        let has_value = faulty.value.contains(|next| next != '=');
+        if is_word && has_value && !follows_password && !precedes_host {
+            return PostgresError::config(format!("the parameter `{key}` is unknown or malformed"));
+        }
+
+        let remedy = match self {
+            Self::Url => ESCAPE_IN_URL,
+            Self::Keywords => ESCAPE_IN_KEYWORDS,
+        };
+        PostgresError::config(format!(
+            "parameter {} is unknown or malformed, and is not shown because it may be part of a \
+             password; {remedy}",
+            index + 1
+        ))
+    }
+}
+
+fn invalid_base() -> PostgresError {
+    PostgresError::config(format!(
+        "the user, a host, a port or the database of the URL is invalid; {ESCAPE_IN_URL}"
+    ))
+}
+
+/// Fails if a password would become part of a value that is not secret. `base` is the URL without
+/// its query.
+fn check_password_is_separate(
+    base: &str,
+    parameters: &[Parameter<'_>],
+) -> Result<(), PostgresError> {
+    let has_password = |text: &str| text.to_ascii_lowercase().contains("password=");
+    let mut others = parameters.iter().filter(|other| other.key() != "password");
+
+    let reason = if base.matches('@').count() > 1 {
+        "the URL has more than one `@`; write `%40` for each one in the user, the password or the \
+         database"
+    } else if has_password(base) {
+        "`password=` is not among the parameters of the URL; begin those with `/DATABASE?`"
+    } else if others.any(|other| has_password(&other.value)) {
+        "`password=` is part of another value; check that the value before it is not empty, and \
+         separate the parameters with `&` in a URL, or else with spaces"
+    } else {
+        return Ok(());
+    };
+
+    Err(PostgresError::config(reason))
 }
 
 fn check_hosts(config: &Config) -> Result<(), PostgresError> {
@@ -114,8 +254,8 @@ fn split_query(url: &str) -> (&str, &str) {
     }
 }
 
-/// Returns the text and the decoded value of each parameter in `a=1&b=2`.
-fn query_parameters(query: &str) -> Vec<(&str, String)> {
+/// Returns the parameters in `a=1&b=2`.
+fn query_parameters(query: &str) -> Vec<Parameter<'_>> {
     let value = |text: &str| {
         let (_, value) = text.split_once('=').unwrap_or_default();
         percent_decode_str(value).decode_utf8_lossy().into_owned()
@@ -124,12 +264,15 @@ fn query_parameters(query: &str) -> Vec<(&str, String)> {
     query
         .split('&')
         .filter(|text| !text.is_empty())
-        .map(|text| (text, value(text)))
+        .map(|text| Parameter {
+            text,
+            value: value(text),
+        })
         .collect()
 }
 
-/// Returns the text and the unquoted value of each parameter in `a=1 b = 'two words'`.
-fn keyword_parameters(mut input: &str) -> Vec<(&str, String)> {
+/// Returns the parameters in `a=1 b = 'two words'`.
+fn keyword_parameters(mut input: &str) -> Vec<Parameter<'_>> {
     let mut parameters = Vec::new();
     while !input.trim().is_empty() {
         let (_, rest) = input.split_once('=').unwrap_or_default();
@@ -148,7 +291,7 @@ fn keyword_parameters(mut input: &str) -> Vec<(&str, String)> {
         }
 
         let (text, unparsed) = input.split_at(input.len() - chars.as_str().len());
-        parameters.push((text, value));
+        parameters.push(Parameter { text, value });
         input = unparsed;
     }
 
@@ -195,26 +338,5 @@ mod tests {
             );
             assert_eq!(tls.mode.as_deref(), Some("require"), "{url}");
         }
-    }
-
-    #[test]
-    fn another_scheme_is_refused_without_quoting_the_password() {
-        let error = parse("postgresql+asyncpg://ann:secret@db?sslmode=require")
-            .unwrap_err()
-            .to_string();
-        assert!(!error.contains("secret"), "{error}");
-    }
-
-    #[test]
-    fn errors_name_the_parameter_but_not_the_password() {
-        let error = parse("postgres://ann:secret@db?sslmod=require").unwrap_err();
-        assert!(std::error::Error::source(&error).is_some());
-        assert!(!format!("{error:?}").contains("secret"), "{error:?}");
-
-        let error = error.to_string();
-        assert!(
-            error.contains("sslmod") && !error.contains("secret"),
-            "{error}"
-        );
     }
 }

@@ -8,6 +8,7 @@ mod replicated_log;
 #[path = "../../../protocols/tests/protocols/replicated_log/restarts.rs"]
 mod restarts;
 mod saga_receiver;
+mod secrets;
 #[allow(dead_code, reason = "shared with another test target")]
 #[path = "../../../protocols/tests/protocols/replicated_log/support.rs"]
 mod support;
