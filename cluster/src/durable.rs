@@ -1,5 +1,10 @@
 //! The methods of [`Cluster`] that start durable entities and their projections.
 
+#[cfg(any(feature = "postgres", feature = "testkit"))]
+use std::{future::ready, sync::Arc};
+
+#[cfg(any(feature = "postgres", feature = "testkit"))]
+use futures::FutureExt;
 use greenroom::Failure;
 use greenroom_durable::{DurableConfig, DurableEntities, DurableEntity, Projection, ProjectionRef};
 #[cfg(any(feature = "postgres", feature = "testkit"))]
@@ -85,14 +90,15 @@ impl Cluster {
     /// inbox. Call this on each node that may take its rows, after starting the entities and the
     /// sagas. One of those nodes does it at a time.
     ///
-    /// It returns once the table and the SQL function `greenroom_send` exist.
+    /// It returns once the table and the SQL function `greenroom_send` exist. The first cluster
+    /// that starts an inbox in PostgreSQL becomes its owner, and no other takes its rows.
     ///
     /// See `docs/protocols/sqlx.md`.
     ///
     /// # Errors
     ///
     /// Returns [`ClusterError`] if the database cannot be reached, the table cannot be created or
-    /// used, a setting is invalid, or this node has an inbox already.
+    /// used, another cluster owns it, a setting is invalid, or this node has an inbox already.
     ///
     /// # Cancel safety
     ///
@@ -101,10 +107,24 @@ impl Cluster {
     pub async fn inbox(&self, inbox: Inbox) -> Result<(), ClusterError> {
         let name = InboxStatistics::ENTITY_TYPE;
         let start = async {
-            let statistics = self.entity_runtime().await?.start_inbox(inbox).await?;
+            let runtime = self.entity_runtime().await?;
+
+            // Starting from the ID of the databases covers a backup from before the first inbox.
+            let store_id = self.backend().store_id();
+            let check = self.0.release_check.clone();
+            let store = runtime.clone();
+            let find_data_id = Box::new(move || check.data_id(&store, store_id.clone()));
+
+            let cluster_name = &self.0.config.cluster_name;
+            let statistics = runtime
+                .start_inbox(inbox, cluster_name, find_data_id)
+                .await?;
             self.host_shards(self.services().await?.sharding, name);
             self.registry()
                 .inspect(|inspector| inspector.statistics(name, &statistics));
+
+            let check = move || ready(statistics.other_owner()).boxed();
+            self.registry().add_check(Arc::new(check));
 
             Ok(())
         };

@@ -10,6 +10,7 @@ use greenroom::Failure;
 use greenroom_protocols::internal::{Sample, Statistics, samples};
 use parking_lot::Mutex;
 
+use super::claimant::{ClaimError, Claimant, FindDataId};
 use super::sender::InboxSender;
 use super::table::InboxTable;
 use super::worker::Relay;
@@ -68,6 +69,12 @@ pub struct InboxStatistics {
 impl InboxStatistics {
     /// The name of the entity type that sends the messages.
     pub const ENTITY_TYPE: &str = INBOX_SENDER;
+
+    /// Describes the other cluster that owns the inbox, if this node would otherwise take its rows.
+    #[must_use]
+    pub fn other_owner(&self) -> Option<String> {
+        self.relay.other_owner.lock().clone()
+    }
 }
 
 impl Statistics for InboxStatistics {
@@ -103,24 +110,41 @@ impl fmt::Debug for InboxStatistics {
 }
 
 impl EntityRuntime {
-    /// Creates the table of `inbox` if it is missing, and lets this node take its rows. One of the
-    /// nodes that have called this does so at a time.
+    /// Creates the table of `inbox` if it is missing, and lets this node take its rows for the
+    /// cluster with this name and ID. One of the nodes that have called this does so at a time.
     ///
     /// # Errors
     ///
-    /// Fails if the table cannot be created, a setting is invalid, or this node has an inbox.
+    /// Fails if the table cannot be created or belongs to another cluster, a setting is invalid, or
+    /// this node has an inbox.
     ///
     /// # Cancel safety
     ///
     /// If cancelled, some of the supporting actors may keep running.
-    pub async fn start_inbox(&self, inbox: Inbox) -> Result<InboxStatistics, Failure> {
-        self.start_inbox_boxed(inbox).await
-    }
-
-    fn start_inbox_boxed(&self, inbox: Inbox) -> BoxFuture<'_, Result<InboxStatistics, Failure>> {
+    #[doc(hidden)]
+    pub fn start_inbox(
+        &self,
+        inbox: Inbox,
+        cluster_name: &str,
+        find_data_id: FindDataId,
+    ) -> BoxFuture<'_, Result<InboxStatistics, Failure>> {
+        let claimant = Claimant::new(cluster_name, find_data_id);
         Box::pin(async move {
             let Inbox { table, config } = inbox;
             table.create().await?;
+
+            match table.claim(&claimant).await {
+                // A node must be able to start while one of several databases is down. The relay
+                // claims the inbox too, before it reads a row.
+                Err(error @ ClaimError::Unidentified(_)) => {
+                    let error = error.to_string();
+                    tracing::warn!(error, "cannot check the owner of the inbox yet");
+                }
+                claimed => claimed?,
+            }
+            // Only the node that takes the rows needs a connection.
+            table.disconnect();
+
             self.start_entities(INBOX_SENDER, config, erase(|_| InboxSender))
                 .await?;
 
@@ -131,6 +155,8 @@ impl EntityRuntime {
             let relay = Arc::new(Relay {
                 engine: Arc::clone(&registered.engine),
                 table,
+                claimant,
+                other_owner: Mutex::new(None),
                 backlog: Mutex::new(None),
                 taken: AtomicU64::new(0),
                 failures: AtomicU64::new(0),

@@ -1,16 +1,36 @@
--- The inbox of Greenroom. It is created in the first schema of the search path.
+-- The inbox of Greenroom. It is created in the first schema of the search path. This is one
+-- statement, so that no other role can use anything between its creation and the revocation.
 
-CREATE TABLE IF NOT EXISTS greenroom_inbox (
-    transaction_id bigint NOT NULL DEFAULT pg_current_xact_id()::text::bigint,
-    number bigint GENERATED ALWAYS AS IDENTITY,
-    inserted_at timestamptz NOT NULL DEFAULT clock_timestamp(),
-    message bytea NOT NULL,
-    PRIMARY KEY (transaction_id, number)
-);
+DO $create$
+DECLARE
+    schema_id oid := quote_ident(current_schema())::regnamespace;
+    existing oid[];
+    statement text;
+BEGIN
+    -- A node takes the same lock to create objects.
+    PERFORM pg_advisory_xact_lock(hashtext('greenroom'));
+    existing := ARRAY(
+        SELECT oid FROM pg_class WHERE relnamespace = schema_id
+        UNION ALL SELECT oid FROM pg_proc WHERE pronamespace = schema_id
+    );
 
--- The function runs as its owner, so that a sender needs no privilege on any table. For the same
--- reason it names the schema of its table, and looks up nothing where a sender can create objects.
-DO $create$ BEGIN
+    CREATE TABLE IF NOT EXISTS greenroom_inbox (
+        transaction_id bigint NOT NULL DEFAULT pg_current_xact_id()::text::bigint,
+        number bigint GENERATED ALWAYS AS IDENTITY,
+        inserted_at timestamptz NOT NULL DEFAULT clock_timestamp(),
+        message bytea NOT NULL,
+        PRIMARY KEY (transaction_id, number)
+    );
+
+    -- The cluster that takes the rows. The first one that starts the inbox inserts itself.
+    CREATE TABLE IF NOT EXISTS greenroom_inbox_owner (
+        cluster_name text NOT NULL, data_id text NOT NULL,
+        is_only_row boolean PRIMARY KEY DEFAULT true CHECK (is_only_row)
+    );
+
+    -- The function runs as its owner, so that a sender needs no privilege on any table. For the
+    -- same reason it names the schema of its table, and looks up nothing where a sender can create
+    -- objects.
     EXECUTE format($function$
         CREATE OR REPLACE FUNCTION greenroom_send(message bytea) RETURNS void
         LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $body$
@@ -25,6 +45,23 @@ DO $create$ BEGIN
             INSERT INTO %I.greenroom_inbox (message) VALUES (message);
         END $body$
     $function$, current_schema());
-END $create$;
 
-REVOKE ALL ON FUNCTION greenroom_send(bytea) FROM PUBLIC;
+    -- Drops the default privileges of the new objects. Those that existed keep their grants.
+    FOR statement IN
+        SELECT DISTINCT format('REVOKE ALL ON %s FROM %s', name,
+            CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END)
+        FROM (
+            SELECT oid, 'TABLE ' || oid::regclass::text, relowner, relacl FROM pg_class
+            WHERE relnamespace = schema_id AND relname IN (
+                'greenroom_inbox', 'greenroom_inbox_number_seq', 'greenroom_inbox_owner'
+            )
+            UNION ALL
+            SELECT oid, 'FUNCTION ' || oid::regprocedure::text, proowner,
+                coalesce(proacl, acldefault('f', proowner))
+            FROM pg_proc WHERE pronamespace = schema_id AND proname = 'greenroom_send'
+        ) AS objects (id, name, owner, acl), aclexplode(acl)
+        WHERE id <> ALL (existing) AND grantee <> owner
+    LOOP
+        EXECUTE statement;
+    END LOOP;
+END $create$;

@@ -11,6 +11,7 @@ use greenroom::Failure;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
+use super::claimant::{ClaimError, Claimant};
 use super::definition::Inbox;
 use super::message::{InboxMessage, tag_of};
 use super::table::{Backlog, Filter, InboxTable, Page, ROW_OVERHEAD, Row, RowId, Unread};
@@ -120,6 +121,10 @@ impl Drop for MemoryTransaction {
 
 impl InboxTable for MemoryInbox {
     fn create(&self) -> BoxFuture<'_, Result<(), Failure>> {
+        Box::pin(ready(Ok(())))
+    }
+
+    fn claim<'a>(&'a self, _: &'a Claimant) -> BoxFuture<'a, Result<(), ClaimError>> {
         Box::pin(ready(Ok(())))
     }
 

@@ -13,11 +13,19 @@
 //! After a failure, and on a new owner, it begins with the third step for the stored record. The
 //! commits of an earlier owner are fenced, so each row is taken exactly once. An ID includes the
 //! time of the insert, so a restored database that repeats its numbers loses no new row.
+//!
+//! That fencing works only within a cluster. So the inbox also records which cluster owns it, and
+//! the first and the third step check that.
 
+#[cfg(feature = "postgres")]
+mod access;
+mod claimant;
 mod definition;
 #[cfg(feature = "testkit")]
 mod memory;
 mod message;
+#[cfg(feature = "postgres")]
+mod owner;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod sender;

@@ -5,9 +5,13 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use greenroom::Failure;
 use greenroom_protocols::postgres::{Postgres, PostgresPool};
+use parking_lot::Mutex;
 use tokio_postgres::types::{ToSql, Type};
 
+use super::access;
+use super::claimant::{ClaimError, Claimant};
 use super::definition::Inbox;
+use super::owner::OwnerTable;
 use super::table::{Backlog, Filter, InboxTable, Page, ROW_OVERHEAD, Row, RowId, Unread};
 
 /// One for the rows, and one to count them.
@@ -18,24 +22,36 @@ const LOCK_TIMEOUT: &str = "10s";
 /// [`RowId::inserted_at`] of the row `inbox`.
 const INSERTED_AT: &str = "floor(extract(epoch FROM inbox.inserted_at) * 1000)::bigint";
 
+const OWNER_CHANGED: &str = "the owner of the inbox has changed";
+
+/// The condition of a cluster that has not claimed the inbox.
+const NEVER: &str = "false";
+
 impl Inbox {
-    /// The SQL that creates the table `greenroom_inbox` and the function `greenroom_send(bytea)`.
-    /// A node runs it if either is missing. Put it into a migration if the application can start
-    /// before the first node, or if the nodes may not create tables.
+    /// The SQL that creates the tables `greenroom_inbox` and `greenroom_inbox_owner`, and the
+    /// function `greenroom_send(bytea)`, without default privileges. A node creates those that are
+    /// missing. Put it into a migration if the application can start before the first node, or if
+    /// the nodes may not create tables. It can run again, and then keeps all rows and grants.
     pub const SCHEMA_SQL: &str = include_str!("inbox.sql");
 
     /// Defines the inbox in the database and the [schema](Postgres::schema) of `postgres`, which
-    /// need not be those of the entities. One cluster takes its rows, over up to two connections.
+    /// need not be those of the entities. The first cluster that starts it becomes its owner, and
+    /// takes its rows over up to two connections.
     pub fn postgres(postgres: &Postgres) -> Self {
         let name = match postgres.quoted_schema() {
             Some(schema) => format!("{schema}.greenroom_inbox"),
             None => "greenroom_inbox".to_owned(),
         };
 
+        let mut pool = PostgresPool::new(postgres, CONNECTIONS, LOCK_TIMEOUT);
+        // A claim that has lost a race must see the winner.
+        pool.on_begin("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
+
         Self::new(PostgresInbox {
             postgres: postgres.clone(),
-            pool: PostgresPool::new(postgres, CONNECTIONS, LOCK_TIMEOUT),
+            pool,
             name,
+            is_owner: Mutex::new(NEVER.to_owned()),
         })
     }
 }
@@ -45,6 +61,8 @@ struct PostgresInbox {
     pool: PostgresPool,
     /// With its schema, so that a read needs no transaction to set the search path.
     name: String,
+    /// The SQL condition that the last claim still holds.
+    is_owner: Mutex<String>,
 }
 
 impl PostgresInbox {
@@ -68,6 +86,7 @@ impl PostgresInbox {
         };
         let earlier = select("transaction_id = ANY ($2)");
         let later = select("transaction_id >= $1");
+        let is_owner = self.is_owner.lock();
 
         format!(
             "SELECT
@@ -77,6 +96,7 @@ impl PostgresInbox {
                 array_agg(message ORDER BY place) FILTER (WHERE fits) AS messages,
                 min(transaction_id) FILTER (WHERE NOT fits) AS next,
                 pg_is_in_recovery() AS is_standby,
+                {is_owner} AS is_owner,
                 pg_snapshot_xmax(pg_current_snapshot())::text::bigint AS first_invisible,
                 ARRAY(SELECT pg_snapshot_xip(pg_current_snapshot())::text::bigint) AS open
             FROM (
@@ -103,11 +123,45 @@ impl InboxTable for PostgresInbox {
                 .await?;
 
             // A role without the privileges must fail now, and not at the first row.
-            self.delete(&[]).await?;
-            // Only the node that takes the rows needs a connection.
-            self.pool.close_idle();
+            let probe = format!(
+                "WITH deleted AS (DELETE FROM {0} WHERE false)
+                SELECT EXISTS (SELECT message FROM {0} WHERE false)",
+                self.name
+            );
+            self.pool.commit_one(&probe, &[], Duration::ZERO).await?;
+
+            let owners = OwnerTable::open(&self.pool, &self.name).await?;
+            if !owners.exists {
+                tracing::warn!(
+                    schema = owners.schema,
+                    grant = owners.grant_sql(),
+                    "the inbox has no owner, so another cluster could take its rows; run \
+                     `Inbox::SCHEMA_SQL` again in a migration, followed by `grant`"
+                );
+            }
+
+            Ok(access::report(&self.pool, &owners.schema).await?)
+        })
+    }
+
+    fn claim<'a>(&'a self, claimant: &'a Claimant) -> BoxFuture<'a, Result<(), ClaimError>> {
+        Box::pin(async move {
+            let data_id = claimant.data_id().await?;
+
+            // A migration or a restore can add or remove the table at any time.
+            let owners = OwnerTable::open(&self.pool, &self.name).await;
+            let owners = owners.map_err(|error| ClaimError::Database(error.into()))?;
+
+            let is_owner = owners
+                .claim(&self.pool, &claimant.cluster_name, data_id)
+                .await?;
+            *self.is_owner.lock() = is_owner;
             Ok(())
         })
+    }
+
+    fn disconnect(&self) {
+        self.pool.close_idle();
     }
 
     fn read<'a>(
@@ -134,6 +188,9 @@ impl InboxTable for PostgresInbox {
             if page.try_get("is_standby")? {
                 self.pool.close_idle();
                 return Err(Failure::message("the server is a standby"));
+            }
+            if !page.try_get::<_, bool>("is_owner")? {
+                return Err(Failure::message(OWNER_CHANGED));
             }
 
             let column = |name| {
@@ -184,20 +241,26 @@ impl InboxTable for PostgresInbox {
             // The subquery makes each row a lookup in the index. A join could be planned as a scan
             // of the table, whose statistics are rarely right.
             let name = &self.name;
+            let is_owner = self.is_owner.lock().clone();
             let sql = format!(
                 "WITH deleted AS (
-                    DELETE FROM {name} WHERE ctid = ANY (ARRAY(
+                    DELETE FROM {name} WHERE {is_owner} AND ctid = ANY (ARRAY(
                         SELECT (
                             SELECT ctid FROM {name} AS inbox
                             WHERE (inbox.transaction_id, inbox.number, {INSERTED_AT})
                                 = (taken.transaction_id, taken.number, taken.inserted_at)
                         ) FROM unnest($1, $2, $3) AS taken (transaction_id, number, inserted_at)
                     ))
-                ) SELECT true"
+                ) SELECT {is_owner}"
             );
-            self.pool
+            let row = self
+                .pool
                 .commit_one(&sql, &parameters, Duration::ZERO)
                 .await?;
+
+            if !row.try_get::<_, bool>(0)? {
+                return Err(Failure::message(OWNER_CHANGED));
+            }
             Ok(())
         })
     }

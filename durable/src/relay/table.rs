@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use greenroom::Failure;
 use serde::{Deserialize, Serialize};
 
+use super::claimant::{ClaimError, Claimant};
 use super::message::RecipientTag;
 
 /// The most bytes that the records of a row take in a commit, besides the row itself.
@@ -15,6 +16,13 @@ pub(super) const ROW_OVERHEAD: usize = 512;
 pub(super) trait InboxTable: Send + Sync {
     /// Creates the table and its function, if they are missing.
     fn create(&self) -> BoxFuture<'_, Result<(), Failure>>;
+
+    /// Makes `claimant` the owner, unless there is another. Reads and deletions need this, and fail
+    /// once the owner has changed.
+    fn claim<'a>(&'a self, claimant: &'a Claimant) -> BoxFuture<'a, Result<(), ClaimError>>;
+
+    /// Closes the connections, if there are any, until they are needed again.
+    fn disconnect(&self) {}
 
     /// Returns the first committed rows that `unread` and `filter` select, in the order of their
     /// IDs. With a [`ROW_OVERHEAD`] each, they take up to `max_size` bytes, unless there is one.

@@ -11,6 +11,7 @@ use greenroom_protocols::host::Retry;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::claimant::{ClaimError, Claimant};
 use super::message::{RecipientTag, decode_row, tag_of};
 use super::sender::InvalidRow;
 use super::table::{Backlog, Filter, InboxTable, Page, ROW_OVERHEAD, Row, RowId, Unread};
@@ -46,6 +47,9 @@ const MIN_PAGE_SIZE: usize = 64 << 10;
 pub(super) struct Relay {
     pub(super) engine: Arc<SharedEngine>,
     pub(super) table: Box<dyn InboxTable>,
+    pub(super) claimant: Claimant,
+    /// Set while this node runs the relay, and has found that another cluster owns the inbox.
+    pub(super) other_owner: Mutex<Option<String>>,
     /// The last count, and when it was taken. `None` while another node runs the relay.
     pub(super) backlog: Mutex<Option<(Backlog, Instant)>>,
     pub(super) taken: AtomicU64,
@@ -102,6 +106,7 @@ impl Relay {
                 never = self.measure() => match never {},
             }
             *self.backlog.lock() = None;
+            *self.other_owner.lock() = None;
         }
     }
 
@@ -120,6 +125,8 @@ impl Relay {
 
     /// Takes rows for one [`RESTART_INTERVAL`].
     async fn relay_from_start(&self, shard: &OwnedShard) -> Result<(), Refusal> {
+        in_time(self.claim()).await?;
+
         // Only rows whose messages are durable may be deleted.
         shard.flush(AwaitedWrite::Last).await?;
         if let Some(record) = shard.get(EntityKeys(INBOX_SENDER).taken_rows()).await? {
@@ -136,6 +143,29 @@ impl Relay {
             }
         }
         Ok(())
+    }
+
+    /// Fails unless this cluster owns the inbox, and logs when that changes.
+    async fn claim(&self) -> Result<(), Failure> {
+        let claimed = self.table.claim(&self.claimant).await;
+
+        let mut other_owner = self.other_owner.lock();
+        match &claimed {
+            Ok(()) if other_owner.is_some() => {
+                tracing::info!("this cluster owns the inbox again");
+                *other_owner = None;
+            }
+            Err(ClaimError::OtherOwner(error)) if other_owner.as_ref() != Some(error) => {
+                tracing::error!(
+                    error,
+                    "this cluster has stopped taking the rows of the inbox"
+                );
+                *other_owner = Some(error.clone());
+            }
+            _ => {}
+        }
+
+        Ok(claimed?)
     }
 
     /// Takes a page of the rows whose recipients are not known to be full.

@@ -6,6 +6,7 @@
 //! | --- | --- |
 //! | `TYPE`, entity type | its [`Capabilities`] |
 //! | `NODE`, name of a node | [`NodeRecord`] |
+//! | `DATA_ID` | the ID of the cluster's data, once an inbox has needed it |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,6 +24,7 @@ pub(crate) const NAME: &str = "greenroom.catalog";
 /// Above the tags of entities, so that the views in PostgreSQL skip these records.
 const TYPE: u8 = 0xf0;
 const NODE: u8 = 0xf1;
+const DATA_ID: u8 = 0xf2;
 
 /// The most records of nodes that do not run. Each pod of a Kubernetes Deployment has a new name.
 const MAX_FORMER_NODES: usize = 256;
@@ -36,6 +38,7 @@ pub(super) struct Catalog {
     sequence: u64,
     pub(super) types: BTreeMap<String, Capabilities>,
     pub(super) nodes: BTreeMap<String, NodeRecord>,
+    pub(super) data_id: Option<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -78,6 +81,7 @@ impl Catalog {
                     [NODE, name @ ..] => {
                         catalog.nodes.insert(text(name), decode(&value)?);
                     }
+                    [DATA_ID] => catalog.data_id = Some(decode(&value)?),
                     _ => {}
                 }
                 scans[0].keys.start = successor(&key);
@@ -99,7 +103,11 @@ impl Catalog {
             .nodes
             .iter()
             .map(|(name, record)| (key(NODE, name), Some(encode(record))));
-        types.chain(nodes).collect()
+        let data_id = self
+            .data_id
+            .iter()
+            .map(|id| (vec![DATA_ID], Some(encode(id))));
+        types.chain(nodes).chain(data_id).collect()
     }
 
     /// Replaces this catalog by `next`. Returns `false` if another node has changed it meanwhile.

@@ -35,6 +35,9 @@ const PAUSE_FACTOR: u32 = 20;
 /// election.
 const READ_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// The time limit for reading or creating the ID of the data, which races with other writers.
+const DATA_ID_TIMEOUT: Duration = Duration::from_secs(10);
+
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What a [`ReleaseCheck`] needs from its node.
@@ -145,6 +148,33 @@ impl ReleaseCheck {
         }
     }
 
+    /// Returns the ID of the cluster's data. It is in the catalog, so backups and exports keep it.
+    /// The first call records `initial`, or else a random ID.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store is unavailable for 10 s.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it can be called again.
+    pub fn data_id(
+        &self,
+        runtime: &EntityRuntime,
+        initial: Option<String>,
+    ) -> BoxFuture<'static, Result<String, Failure>> {
+        let shared = Arc::clone(&self.shared);
+        let runtime = runtime.clone();
+
+        Box::pin(async move {
+            let retry = Retry::new(RETRY_DELAYS, runtime.system()).limit(DATA_ID_TIMEOUT / 2);
+            let attempt = || shared.read_or_record_data_id(&runtime, initial.clone());
+            timeout(DATA_ID_TIMEOUT, retry.run(attempt, |_| true))
+                .await
+                .map_err(|_| Failure::message("the store does not respond"))?
+        })
+    }
+
     /// Runs the check until the future is dropped.
     pub fn run<'a>(
         &'a self,
@@ -171,6 +201,29 @@ impl Shared {
         state.release.revision
     }
 
+    async fn read_or_record_data_id(
+        &self,
+        runtime: &EntityRuntime,
+        initial: Option<String>,
+    ) -> Result<String, Failure> {
+        let stored = Catalog::read(runtime).await?;
+        if let Some(id) = stored.data_id {
+            return Ok(id);
+        }
+
+        let release = self.state.lock().release.clone();
+        check_format(&stored, &release).await?;
+
+        let id = initial.unwrap_or_else(|| format!("{:016x}", runtime.system().random()));
+        let mut next = stored.clone();
+        next.data_id = Some(id.clone());
+        if !stored.replace(runtime, &next).await? {
+            return Err(Failure::message("other nodes keep changing the catalog"));
+        }
+
+        Ok(id)
+    }
+
     /// Adds `host` to the release, and waits until the node knows whether it should take shards.
     async fn add_type(&self, registered: &Arc<RegisteredType>) {
         let revision = self.change_release(|release| {
@@ -195,6 +248,17 @@ impl Shared {
             progressed.await;
         }
     }
+}
+
+/// Fails for a store of another format. That has no catalog, and must stay as it is.
+async fn check_format(stored: &Catalog, release: &Release) -> Result<(), CommandError> {
+    if stored.types.is_empty() {
+        for registered in release.types.values() {
+            registered.check_format(0).await?;
+        }
+    }
+
+    Ok(())
 }
 
 struct Checker<'a> {
@@ -319,15 +383,7 @@ impl Checker<'_> {
         let running = self.node.members().await?;
 
         let release = self.shared.state.lock().release.clone();
-        if stored.types.is_empty() {
-            // A store of another format has no catalog, and must stay as it is.
-            for registered in release.types.values() {
-                registered
-                    .check_format(0)
-                    .await
-                    .map_err(CommandError::from)?;
-            }
-        }
+        check_format(&stored, &release).await?;
 
         let mut catalog = stored.clone();
         register(&mut catalog, node, &release);

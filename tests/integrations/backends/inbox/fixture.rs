@@ -27,6 +27,9 @@ pub(super) const SEND: &str = "SELECT greenroom_send($1)";
 pub(super) const CREATE_LISTS: &str =
     "CREATE TABLE lists (key bigint PRIMARY KEY, items bigint[] NOT NULL)";
 
+/// `Inbox::SCHEMA_SQL` from before an inbox had an owner. Migrations of users still have it.
+pub(super) const SQL_WITHOUT_OWNER: &str = include_str!("without_owner.sql");
+
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 const SETTINGS: &str = "sharding = { shard_count = 4, lease_duration = '2s' }
@@ -168,6 +171,41 @@ impl Node {
 pub(super) fn builder(server: &Server) -> ClusterBuilder {
     let url = server.connection_string();
     Cluster::builder().postgres(&url).toml(SETTINGS)
+}
+
+/// Starts the lists and the inbox of `postgres` on `cluster`. Returns the lists, or the refusal.
+pub(super) async fn start_inbox(
+    cluster: &Cluster,
+    postgres: &Postgres,
+) -> Result<DurableEntities<List>, String> {
+    let inbox = cluster.inbox(Inbox::postgres(postgres)).await;
+    inbox.map_err(|error| error.to_string())?;
+
+    let lists = cluster.durable(|_| List(Arc::default())).await;
+    Ok(lists.expect("the lists start"))
+}
+
+/// Sends `row` to the list with that key, and waits until it has arrived in `lists`.
+pub(super) async fn expect_taken(client: &Client, lists: &DurableEntities<List>, row: i64) {
+    send(client, &push(row, row)).await;
+    let has_arrived = async || lists.get(&row).rows().await.is_ok_and(|rows| rows == [row]);
+    eventually(&format!("row {row} has arrived"), has_arrived).await;
+}
+
+/// Returns the statement that `refusal` ends with.
+pub(super) fn remedy(refusal: &str) -> &str {
+    let start = refusal.find("`UPDATE").or_else(|| refusal.find("`GRANT"));
+    refusal[start.expect(refusal)..].trim_matches('`')
+}
+
+/// Returns the database of `server`, as `role` sees it.
+pub(super) fn database_as(server: &Server, role: &str) -> Postgres {
+    Postgres::new(&url_as(server, role)).expect("a valid URL")
+}
+
+pub(super) fn url_as(server: &Server, role: &str) -> String {
+    let url = server.connection_string();
+    url.replace("user=greenroom", &format!("user={role}"))
 }
 
 /// Returns a server, a connection of the application, and a node.

@@ -3,4 +3,6 @@
 mod fixture;
 mod formats;
 mod load;
+mod owner;
+mod privileges;
 mod table;
