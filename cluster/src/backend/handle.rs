@@ -105,6 +105,16 @@ impl Backend {
         self.services.peek().is_none()
     }
 
+    /// Returns the ID that the cluster's PostgreSQL databases share, if it has any.
+    #[cfg(any(feature = "postgres", feature = "testkit"))]
+    pub(crate) fn store_id(&self) -> Option<String> {
+        #[cfg(feature = "postgres")]
+        if let Data::Postgres(database) = &self.providers.data {
+            return Some(database.databases.id().to_owned());
+        }
+        None
+    }
+
     pub(crate) fn has_services(&self) -> bool {
         self.sharding().is_some()
     }
