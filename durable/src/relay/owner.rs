@@ -4,9 +4,6 @@
 //!
 //! The owner is a row beside the inbox. So a dump of the application's database keeps it, a copy of
 //! only the schema does not, and each statement of the relay can check it in its own snapshot.
-//!
-//! A migration may have created the inbox without that table, for a role that cannot create it.
-//! Such an inbox has no owner, and the statements check instead that the table is still missing.
 
 use std::time::Duration;
 
@@ -24,7 +21,6 @@ const COLUMNS: &str = "cluster_name text NOT NULL, data_id text NOT NULL,
 /// The search path of each role can lead to another schema first, so this follows the inbox `$1`.
 const LOCATE: &str = "
     SELECT schema, schema || '.greenroom_inbox_owner' AS name,
-        quote_literal(schema || '.greenroom_inbox_owner') AS literal,
         quote_ident(current_user) AS role, relowner::regrole::text AS creator,
         to_regclass(schema || '.greenroom_inbox_owner') IS NOT NULL AS exists,
         has_schema_privilege(relnamespace, 'CREATE') AS may_create
@@ -36,34 +32,38 @@ pub(super) struct OwnerTable {
     /// That of the inbox.
     pub(super) schema: String,
     /// With the schema.
-    pub(super) name: String,
-    /// The name as a string constant.
-    literal: String,
+    name: String,
     /// The role of this node.
-    pub(super) role: String,
-    /// False if it is missing, and the role may not create it.
-    pub(super) exists: bool,
+    role: String,
 }
 
 impl OwnerTable {
-    /// Finds the table beside `inbox`, or creates it if the role may.
+    /// Finds the table beside `inbox`, or creates it.
     pub(super) async fn open(pool: &PostgresPool, inbox: &str) -> Result<Self, PostgresError> {
         let row = pool
             .call(LOCATE, &[(&inbox, Type::TEXT)], Duration::ZERO)
             .await?;
-        let mut table = Self {
+        let table = Self {
             schema: row.try_get("schema")?,
             name: row.try_get("name")?,
-            literal: row.try_get("literal")?,
             role: row.try_get("role")?,
-            exists: row.try_get("exists")?,
         };
 
-        if !table.exists && row.try_get("may_create")? {
-            table.create(pool, row.try_get("creator")?).await?;
-            table.exists = true;
+        if row.try_get("exists")? {
+            return Ok(table);
         }
 
+        // Without an owner, any other cluster could take rows too.
+        if !row.try_get::<_, bool>("may_create")? {
+            return Err(PostgresError::Mismatch(format!(
+                "the inbox lacks the table {}, which this role may not create; run the SQL in \
+                 Inbox::SCHEMA_SQL again in a migration, which keeps all rows, and then `{}`",
+                table.name,
+                table.grant_sql()
+            )));
+        }
+
+        table.create(pool, row.try_get("creator")?).await?;
         Ok(table)
     }
 
@@ -85,7 +85,7 @@ impl OwnerTable {
     }
 
     /// Returns the statement that gives this node's role what it needs.
-    pub(super) fn grant_sql(&self) -> String {
+    fn grant_sql(&self) -> String {
         format!("GRANT SELECT, INSERT ON {} TO {}", self.name, self.role)
     }
 
@@ -97,10 +97,6 @@ impl OwnerTable {
         cluster_name: &str,
         data_id: &str,
     ) -> Result<String, ClaimError> {
-        if !self.exists {
-            return Ok(format!("to_regclass({}) IS NULL", self.literal));
-        }
-
         let found = self.find_or_insert(pool, cluster_name, data_id).await;
         let found = found.map_err(|error| ClaimError::Database(self.explain(error)))?;
 

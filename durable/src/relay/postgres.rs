@@ -131,15 +131,6 @@ impl InboxTable for PostgresInbox {
             self.pool.commit_one(&probe, &[], Duration::ZERO).await?;
 
             let owners = OwnerTable::open(&self.pool, &self.name).await?;
-            if !owners.exists {
-                tracing::warn!(
-                    schema = owners.schema,
-                    grant = owners.grant_sql(),
-                    "the inbox has no owner, so another cluster could take its rows; run \
-                     `Inbox::SCHEMA_SQL` again in a migration, followed by `grant`"
-                );
-            }
-
             Ok(access::report(&self.pool, &owners.schema).await?)
         })
     }

@@ -197,7 +197,7 @@ async fn owner_stays_the_same_after_each_kind_of_restore() {
 
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
-async fn inbox_of_an_earlier_migration_works_and_gets_an_owner_with_the_next() {
+async fn inbox_of_an_earlier_migration_is_refused_with_the_sql_to_run() {
     let server = server();
     let client = connect(&server.connection_string()).await;
     let grants = "CREATE ROLE node LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC;
@@ -205,23 +205,27 @@ async fn inbox_of_an_earlier_migration_works_and_gets_an_owner_with_the_next() {
     execute(&client, SQL_WITHOUT_OWNER).await;
     execute(&client, grants).await;
 
-    let logs = Logs::capture(Filter::Level(Level::WARN));
     let database = database_as(&server, "node");
+    let refusal = async || {
+        let shop = start(builder(&server).cluster_name("shop")).await;
+        let refusal = start_inbox(&shop, &database).await.unwrap_err();
+        stop(&shop).await;
+        refusal
+    };
+
+    let grant = "GRANT SELECT, INSERT ON public.greenroom_inbox_owner TO node";
+    assert_contains(&refusal().await, &["Inbox::SCHEMA_SQL", grant]);
+
+    // A role that cannot see the owner must not take rows.
+    execute(&client, Inbox::SCHEMA_SQL).await;
+    assert_eq!(remedy(&refusal().await), grant);
+
+    execute(&client, grant).await;
     let shop = start(builder(&server).cluster_name("shop")).await;
     let lists = start_inbox(&shop, &database).await.unwrap();
     expect_taken(&client, &lists, 1).await;
 
-    let grant = "GRANT SELECT, INSERT ON public.greenroom_inbox_owner TO node";
-    logs.assert_count(&["the inbox has no owner", grant], 1);
-
-    // A role that cannot see the owner must not take rows.
-    execute(&client, Inbox::SCHEMA_SQL).await;
     let dev = start(builder(&server).cluster_name("dev")).await;
-    let refusal = start_inbox(&dev, &database).await.unwrap_err();
-    assert_eq!(remedy(&refusal), grant);
-
-    execute(&client, grant).await;
-    expect_taken(&client, &lists, 2).await;
     let refusal = start_inbox(&dev, &database).await.unwrap_err();
     assert_contains(&refusal, &[r#"belongs to the cluster "shop""#]);
 }
