@@ -1,11 +1,12 @@
 //! `greenroom new`.
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
+use greenroom::unstable::journal::private_files;
 use serde_json::json;
 
 use crate::output::Output;
@@ -162,14 +163,7 @@ impl New {
         let mut token = [0; 16];
         getrandom::fill(&mut token).map_err(|error| anyhow!("cannot create a token: {error}"))?;
 
-        let mut options = OpenOptions::new();
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-
-        let mut file = options
-            .write(true)
-            .create_new(true)
-            .open(self.directory.join("admin.token"))?;
+        let mut file = private_files::create_file(&self.directory.join("admin.token"))?;
         Ok(writeln!(file, "{:032x}", u128::from_be_bytes(token))?)
     }
 }

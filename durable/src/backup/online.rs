@@ -1,13 +1,13 @@
 //! Backs up a running node.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 
 use futures::future::BoxFuture;
 use greenroom_protocols::internal::{Page, Scan, SnapshotBackup};
+use greenroom_protocols::journal::private_files::{IfExists, PartialFile};
 use greenroom_protocols::journal::{JournalError, JournalStore, StorageError, WriteOp};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::task::spawn_blocking;
@@ -156,34 +156,15 @@ pub async fn save(
     path: impl Into<PathBuf>,
 ) -> Result<BackupInfo, BackupError> {
     let path = path.into();
-    let parent = path.parent().filter(|dir| !dir.as_os_str().is_empty());
-    let dir = parent.unwrap_or_else(|| Path::new(".")).to_owned();
-
-    let temp_dir = dir.clone();
-    let create = move || {
-        tempfile::Builder::new()
-            .suffix(".partial")
-            .tempfile_in(temp_dir)
-    };
-    let mut file = file_io(&path, create).await?;
+    let destination = path.clone();
+    let mut file = file_io(&path, move || PartialFile::create(&destination)).await?;
 
     let mut chunks = Chunks::begin(journals).await?;
     while let Some(chunk) = chunks.next().await? {
         file = file_io(&path, move || file.write_all(&chunk).map(|()| file)).await?;
     }
 
-    let target = path.clone();
-    let commit = move || {
-        file.as_file().sync_all()?;
-        file.persist(target).map_err(|error| error.error)?;
-
-        // The rename is durable only once the directory is synced.
-        if cfg!(unix) {
-            File::open(dir)?.sync_all()?;
-        }
-        Ok(())
-    };
-    file_io(&path, commit).await?;
+    file_io(&path, move || file.finish(IfExists::Replace)).await?;
 
     Ok(chunks.finish())
 }

@@ -33,6 +33,8 @@ mod memory;
 pub(crate) mod offline;
 #[cfg(feature = "postgres")]
 mod postgres;
+#[doc(hidden)] // For the other crates and the `greenroom` command.
+pub mod private_files;
 mod record_format;
 pub(crate) mod scan;
 mod state_directory;

@@ -385,7 +385,7 @@ impl ReplicaOptions {
             (None, Some((directory, _))) => directory.path(),
         };
 
-        std::fs::create_dir_all(path)
+        crate::journal::private_files::create_directory(path)
             .map_err(at(path))
             .map_err(file_error)?;
         Ok(path.to_owned())

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
+use greenroom_protocols::journal::private_files;
 use tempfile::TempDir;
 
 const PREFIX: &str = "greenroom-state-";
@@ -21,14 +22,13 @@ impl ScratchDirectory {
     pub(super) fn create(parent: &Path) -> io::Result<Self> {
         Self::delete_abandoned(parent)?;
 
-        let mut builder = tempfile::Builder::new();
-        #[cfg(unix)]
-        builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
-        let directory = builder.prefix(PREFIX).tempdir_in(parent)?;
+        let directory = private_files::temporary_directory()
+            .prefix(PREFIX)
+            .tempdir_in(parent)?;
 
         // The file gets its name once it is locked, so that no other process finds it unlocked.
         let unnamed = directory.path().join("lock.new");
-        let lock = File::create_new(&unnamed)?;
+        let lock = private_files::create_file(&unnamed)?;
         lock.lock()?;
         fs::rename(unnamed, directory.path().join(LOCK))?;
 

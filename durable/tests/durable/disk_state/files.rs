@@ -160,6 +160,17 @@ async fn state_is_linked_at_a_restart_and_reaches_followers_and_backups() {
     wait_until_linked(&ann, &first).await;
     tokio::join!(ann.stop(), bea.stop());
 
+    for storage in [&first, &second] {
+        let snapshot = latest_snapshot(storage).await.unwrap();
+        let directories = snapshot
+            .ancestors()
+            .take_while(|path| *path != parent.path());
+        for path in directories.map(Path::to_owned).chain(children(&snapshot)) {
+            let mode = path.metadata().unwrap().mode();
+            assert_eq!(mode & 0o077, 0, "others can access {path:?}");
+        }
+    }
+
     backup::force_new_cluster(1, &mut open(&first).await).unwrap();
     dump_journal(&mut open(&first).await, "events", |_| ()).unwrap();
     let ann = Replica::alone(&first).await.unwrap();

@@ -8,9 +8,10 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf, absolute};
 
 use crate::descriptors::Reserve;
+use crate::journal::private_files;
 
 /// The file that is locked while the storage is open.
-const LOCK: &str = "lock";
+pub(super) const LOCK: &str = "lock";
 
 /// The number of files that stay open: the manifest, the newest and the oldest segment, and a few
 /// for reads.
@@ -90,7 +91,7 @@ impl OsDirectory {
             create(&path)?;
         }
 
-        let mut options = File::options();
+        let mut options = private_files::options();
         options.read(true).write(is_writable).create(is_writable);
         let lock = options.open(path.join(LOCK))?;
 
@@ -138,7 +139,7 @@ impl OsDirectory {
 
 /// Durably creates the directory at `path`.
 fn create(path: &Path) -> io::Result<()> {
-    fs::create_dir_all(path)?;
+    private_files::create_directory(path)?;
 
     // Any ancestor may be new. An error is ignored, because an ancestor that cannot be synced, such
     // as a read-only root, existed before.
@@ -190,7 +191,7 @@ impl Directory for OsDirectory {
 
     fn create(&mut self, file: &str) -> io::Result<()> {
         self.reserve
-            .run(|| File::create_new(self.path.join(file)).map(drop))
+            .run(|| private_files::create_file(&self.path.join(file)).map(drop))
     }
 
     fn remove(&mut self, file: &str) -> io::Result<()> {

@@ -1,16 +1,17 @@
 //! [`FileStorage`]: commits, reads and the reclamation of space.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::{fmt, fs, io};
 
-use super::directory::{Access, Directory, OsDirectory};
+use super::directory::{Access, Directory, LOCK, OsDirectory};
 use super::frame::{self, Op, PUT_OVERHEAD, SECTOR};
 use super::index::Index;
-use super::log::{Log, bytes};
+use super::log::{Log, bytes, parse_segment_name};
 use super::manifest::MANIFEST;
 use super::recovery::recover;
+use crate::journal::private_files;
 use crate::journal::storage::{RecordKey, Storage, StorageError, WriteOp};
 
 /// The subdirectory that [`Storage::directory`] returns.
@@ -59,9 +60,30 @@ pub struct FileStorage {
     state_directory: Option<PathBuf>,
 }
 
+/// Makes the files of the storage in `directory` private. An earlier release, a copy or the
+/// `fsGroup` of a Pod may have left them open to others. Other files belong to the user.
+fn restrict_files(directory: &Path) -> io::Result<()> {
+    let mut result = Ok(());
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        let name = name.to_string_lossy();
+
+        let is_segment = parse_segment_name(&name).is_some();
+        if is_segment || [LOCK, MANIFEST, STATE_DIRECTORY].contains(&&*name) {
+            // One file of another owner must not leave the rest open.
+            result = result.and(private_files::restrict(&entry.path()));
+        }
+    }
+
+    result
+}
+
 impl FileStorage {
     /// Opens or creates the storage in `directory`, and locks it until the storage is dropped.
     /// Blocks while it reads and verifies all records.
+    ///
+    /// On Unix, only the owner can access its files. An existing `directory` keeps its mode.
     ///
     /// # Errors
     ///
@@ -109,6 +131,13 @@ impl FileStorage {
 
         let mut this = Self::new(Box::new(directory), share.min(SEGMENT_BYTES), access)?;
         this.state_directory = Some(state_directory);
+
+        if access == Access::ReadWrite
+            && let Err(error) = restrict_files(path)
+        {
+            let directory = path;
+            tracing::warn!(?directory, %error, "cannot make the existing journal files private");
+        }
 
         Ok(this)
     }

@@ -26,6 +26,7 @@ use tempfile::TempDir;
 
 use super::file::{Checksums, SnapshotFile, at, corrupt};
 use crate::descriptors::with_descriptor;
+use crate::journal::private_files;
 use crate::replicated_log::raft::journal::{TOO_LARGE, chunk_index};
 
 /// The file with the checksums of the others: a postcard list of [`Part`]s, and its CRC-32C.
@@ -178,8 +179,15 @@ impl DirectoryWriter {
     /// Starts a snapshot in the directory `root` of a journal.
     pub(super) fn create(root: &Path) -> io::Result<Self> {
         let create = || {
-            fs::create_dir_all(root)?;
-            tempfile::Builder::new().prefix("partial").tempdir_in(root)
+            // The first snapshot also creates the directory that all journals share.
+            if let Some(shared) = root.parent() {
+                private_files::create_directory(shared)?;
+            }
+
+            private_files::create_directory(root)?;
+            private_files::temporary_directory()
+                .prefix("partial")
+                .tempdir_in(root)
         };
 
         Ok(Self {

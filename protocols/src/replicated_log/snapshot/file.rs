@@ -11,6 +11,7 @@ use greenroom_protocols_core::raft::SnapshotDigest;
 use serde::{Deserialize, Serialize};
 
 use crate::descriptors::with_descriptor;
+use crate::journal::private_files;
 
 /// The bytes that one checksum covers, so that a part can be verified before it is sent.
 pub(crate) const BLOCK_SIZE: u64 = 256 << 10;
@@ -73,7 +74,7 @@ impl SnapshotFile {
     /// Durably writes all of `source` to a new file at `path`.
     pub(super) fn create(path: &Path, source: impl Read) -> io::Result<Self> {
         let write = || {
-            let file = with_descriptor(|| File::create_new(path))?;
+            let file = with_descriptor(|| private_files::create_file(path))?;
             let checksums = Checksums::of(source, &file)?;
             file.sync_all().map(|()| Arc::new(checksums))
         };
@@ -110,8 +111,13 @@ impl SnapshotFile {
             return Err(corrupt(&self.path, offset, "the length does not match"));
         }
 
+        // A link shares the mode, and lsm-tree creates its tables with the default one. They are in
+        // a private directory, which is enough on a volume that refuses the change.
+        drop(private_files::restrict(&self.path));
+
         if fs::hard_link(&self.path, path).is_err() {
-            let mut copy = with_descriptor(|| File::create_new(path)).map_err(at(path))?;
+            let mut copy =
+                with_descriptor(|| private_files::create_file(path)).map_err(at(path))?;
             self.visit(0..length, |bytes| copy.write_all(bytes).map_err(at(path)))?;
             copy.sync_all().map_err(at(path))?;
         }

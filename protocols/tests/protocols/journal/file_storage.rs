@@ -1,10 +1,12 @@
 //! `FileStorage` on a healthy disk: locking, the cost of a commit, and the reclamation of space.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
 use greenroom::System;
+use greenroom_protocols::journal::private_files::{IfExists, PartialFile};
 use greenroom_protocols::journal::{
     FileStorage, JournalExt, JournalStore, Storage, WriteBatch, WriteOp, run_conformance_suite,
 };
@@ -31,6 +33,49 @@ fn file_storage_passes_conformance_suite() {
     run_conformance_suite(|| FileStorage::open(dir.path().join("new/journals")).unwrap());
     let disk = FaultyDisk::new(1);
     run_conformance_suite(|| disk.open().unwrap());
+}
+
+#[cfg(unix)]
+#[test]
+fn files_are_private_in_a_directory_that_the_user_shares() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let dir = TempDir::new().unwrap();
+    let notes = dir.path().join("notes");
+    fs::write(&notes, "not ours").unwrap();
+
+    let paths = || {
+        let files = fs::read_dir(dir.path()).unwrap();
+        let files = files.map(|file| file.unwrap().path());
+        files.chain([dir.path().to_owned()])
+    };
+
+    // The second round finds the storage as an earlier release has left it.
+    for index in 0..2 {
+        for path in paths() {
+            fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+        }
+
+        let mut storage = FileStorage::open(dir.path()).unwrap();
+        storage.write(put(1, index, 10)).unwrap();
+
+        let is_shared = |path: &_| fs::metadata(path).unwrap().permissions().mode() & 0o077 != 0;
+        let shared: Vec<_> = paths().filter(is_shared).collect();
+        assert_eq!(shared, [&notes, dir.path()]);
+    }
+}
+
+#[test]
+fn file_that_appears_while_another_is_written_is_kept() {
+    let dir = TempDir::new().unwrap();
+    let path = dir.path().join("backup");
+    let partial = PartialFile::create(&path).unwrap();
+    fs::write(&path, "first").unwrap();
+
+    let error = partial.finish(IfExists::Fail).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::AlreadyExists);
+    assert_eq!(fs::read_to_string(&path).unwrap(), "first");
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
 }
 
 #[test]
