@@ -1,7 +1,7 @@
 //! `greenroom backup` and `force-new-cluster`.
 
 use std::fs::File;
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, ensure};
@@ -10,6 +10,7 @@ use greenroom::cluster::backup::{self, BackupInfo, Recovery};
 use greenroom::remote::NodeName;
 use greenroom::unstable::admin::BACKUP_WARNING_HEADER;
 use greenroom::unstable::backup::BackupError;
+use greenroom::unstable::journal::private_files::{IfExists, PartialFile};
 use indicatif::{HumanBytes, ProgressBarIter};
 use reqwest::Method;
 
@@ -20,11 +21,14 @@ use crate::output::{Output, table};
 pub(crate) enum Backup {
     /// Save a backup of the running cluster; the endpoint should be a voter
     Save {
-        /// The file to create or replace
+        /// The file to create
         file: PathBuf,
         /// Save the endpoint's node-local journals instead of the logs
         #[arg(long)]
         local: bool,
+        /// Replace the file if it exists
+        #[arg(long)]
+        force: bool,
     },
     /// Check that a backup is complete and undamaged, and list its contents
     Verify {
@@ -57,8 +61,14 @@ pub(crate) struct Target {
 impl Backup {
     pub(crate) async fn run(self, connection: &Connection, output: &Output) -> Result<()> {
         match self {
-            Self::Save { file, local } => {
-                let info = save(&file, local, connection, output).await?;
+            Self::Save { file, local, force } => {
+                let if_exists = if force {
+                    IfExists::Replace
+                } else {
+                    IfExists::Fail
+                };
+
+                let info = save(&file, if_exists, local, connection, output).await?;
                 print_backup(&info, &format!("saved {}", file.display()), output)
             }
             Self::Verify { file } => {
@@ -94,29 +104,31 @@ impl Target {
 /// Downloads a backup to a temporary file, and renames that to `path` once it is verified.
 async fn save(
     path: &Path,
+    if_exists: IfExists,
     local: bool,
     connection: &Connection,
     output: &Output,
 ) -> Result<BackupInfo> {
     let client = connection.client()?;
 
-    // The rename would replace a device or a link such as `/dev/stdout`, and not write to it.
-    ensure!(
-        path.symlink_metadata()
-            .map_or(true, |metadata| metadata.is_file()),
-        "{} is not a regular file; give the path of the file to create or replace",
-        path.display()
-    );
+    let exists = || {
+        let path = path.display();
+        anyhow!("{path} exists; choose another name, or add --force to replace it")
+    };
+
+    // This only saves the download. A file that appears in the meantime is refused at the end.
+    if let Ok(metadata) = path.symlink_metadata() {
+        // The rename would replace a device or a link such as `/dev/stdout`, and not write to it.
+        ensure!(
+            metadata.is_file(),
+            "{} is not a regular file; give the path of the file to create",
+            path.display()
+        );
+        ensure!(if_exists == IfExists::Replace, exists());
+    }
 
     let unwritable = || format!("cannot write {}", path.display());
-    let directory = path
-        .parent()
-        .filter(|parent| !parent.as_os_str().is_empty())
-        .unwrap_or_else(|| Path::new("."));
-    let mut file = tempfile::Builder::new()
-        .suffix(".partial")
-        .tempfile_in(directory)
-        .with_context(unwritable)?;
+    let mut file = PartialFile::create(path).with_context(unwritable)?;
 
     let bar = output.byte_progress("downloading", None);
     let route = ["backup", if local { "local" } else { "replicated" }];
@@ -133,18 +145,12 @@ async fn save(
     }
     drop(bar);
 
-    file.as_file().sync_all().with_context(unwritable)?;
     let info = verify(file.path(), output)?;
-    file.persist(path).with_context(unwritable)?;
-
-    if cfg!(unix) {
-        // The rename is durable only once the directory is synced.
-        File::open(directory)
-            .and_then(|directory| directory.sync_all())
-            .with_context(unwritable)?;
+    match file.finish(if_exists) {
+        Ok(()) => Ok(info),
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(exists()),
+        Err(error) => Err(error).with_context(unwritable),
     }
-
-    Ok(info)
 }
 
 fn verify(path: &Path, output: &Output) -> Result<BackupInfo> {

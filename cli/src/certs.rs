@@ -1,13 +1,14 @@
 //! `greenroom certs`, which creates certificates for development.
 
 use std::collections::BTreeSet;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use greenroom::remote::NodeName;
+use greenroom::unstable::journal::private_files::{self, IfExists, PartialFile};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
@@ -67,11 +68,9 @@ impl Certs {
             );
         }
 
-        fs::create_dir_all(&self.dir)
+        private_files::create_directory(&self.dir)
             .with_context(|| format!("cannot create {}", self.dir.display()))?;
-        for (file, text) in &files {
-            write_new(file, text).with_context(|| format!("cannot write {}", file.display()))?;
-        }
+        write_all(&files)?;
 
         let files: Vec<_> = files
             .iter()
@@ -124,13 +123,33 @@ fn node_params(node: &NodeName, hosts: &[String]) -> Result<CertificateParams> {
     Ok(params)
 }
 
-fn write_new(path: &Path, text: &str) -> Result<()> {
-    let mut options = OpenOptions::new();
-    #[cfg(unix)]
-    if path.extension().is_some_and(|extension| extension == "key") {
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+/// Creates all `files`, or none of them.
+fn write_all(files: &[(PathBuf, String)]) -> Result<()> {
+    for (index, (path, text)) in files.iter().enumerate() {
+        if let Err(error) = write_new(path, text) {
+            // A key without its certificate would make the next attempt fail.
+            for (written, _) in &files[..index] {
+                let _ = fs::remove_file(written);
+            }
+
+            return Err(error.context(format!("cannot write {}", path.display())));
+        }
     }
 
-    let mut file = options.write(true).create_new(true).open(path)?;
-    Ok(file.write_all(text.as_bytes())?)
+    Ok(())
+}
+
+fn write_new(path: &Path, text: &str) -> Result<()> {
+    let mut file = PartialFile::create(path)?;
+    file.write_all(text.as_bytes())?;
+
+    // A certificate is public, and the clients of other users need that of the CA.
+    #[cfg(unix)]
+    if path.extension().is_some_and(|extension| extension == "pem") {
+        let readable = std::os::unix::fs::PermissionsExt::from_mode(0o644);
+        // Some volumes refuse the change, and the owner can still use the file.
+        let _ = fs::set_permissions(file.path(), readable);
+    }
+
+    Ok(file.finish(IfExists::Fail)?)
 }
