@@ -7,6 +7,7 @@ use std::{env, fs};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
+use greenroom::AdminToken;
 use greenroom::unstable::admin::ErrorBody;
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use reqwest::{Certificate, Method, Response, StatusCode, Url, redirect};
@@ -27,9 +28,11 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) struct Connection {
     /// The admin API of any node, such as `https://shop-1:7100`
     #[arg(long, global = true, env = "GREENROOM_ENDPOINT", value_name = "URL")]
+    #[arg(hide_env_values = true)]
     endpoint: Option<String>,
     /// A file with the admin token [default: the token in GREENROOM_TOKEN]
     #[arg(long, global = true, env = "GREENROOM_TOKEN_FILE", value_name = "FILE")]
+    #[arg(hide_env_values = true)]
     token_file: Option<PathBuf>,
     /// The cluster's CA certificate [default: the CAs of the system]
     #[arg(long, global = true, env = "GREENROOM_CA", value_name = "FILE")]
@@ -66,8 +69,17 @@ fn parse_timeout(text: &str) -> Result<Duration> {
     Ok(timeout)
 }
 
-fn read(what: &str, path: &Path) -> Result<String> {
-    fs::read_to_string(path).with_context(|| format!("cannot read the {what} {}", path.display()))
+fn read_token_file(path: &Path) -> Result<String> {
+    let contents = fs::read(path).with_context(|| {
+        if AdminToken::resembles(path) {
+            format!("cannot read the token file; give its path, or the token in {TOKEN_VARIABLE}")
+        } else {
+            format!("cannot read the token file {}", path.display())
+        }
+    })?;
+
+    // Parsing the token explains what is wrong with another encoding.
+    Ok(String::from_utf8_lossy(&contents).into_owned())
 }
 
 impl Connection {
@@ -83,8 +95,9 @@ impl Connection {
             .redirect(redirect::Policy::none());
 
         if let Some(path) = &self.ca {
-            let pem = read("CA file", path)?;
-            let certificates = Certificate::from_pem_bundle(pem.as_bytes()).unwrap_or_default();
+            let pem = fs::read(path)
+                .with_context(|| format!("cannot read the CA file {}", path.display()))?;
+            let certificates = Certificate::from_pem_bundle(&pem).unwrap_or_default();
             ensure!(
                 !certificates.is_empty(),
                 "{} has no PEM certificate; give the file in the nodes' `tls.ca`",
@@ -109,9 +122,17 @@ impl Connection {
             bail!("no endpoint; give a node's `admin.listen` in --endpoint or GREENROOM_ENDPOINT");
         };
 
+        // Errors quote the endpoint. The text is checked, because a password with a slash or a `#`
+        // would be parsed as another part of the URL.
+        ensure!(
+            !text.contains('@'),
+            "the endpoint has a user or a password; remove them, and give the token in \
+             --token-file or {TOKEN_VARIABLE}"
+        );
+
         let url = Url::parse(text).ok();
         let Some(url) = url.filter(|url| matches!(url.scheme(), "http" | "https")) else {
-            bail!("invalid endpoint {text:?}; use https://HOST:PORT, or http:// without TLS");
+            bail!("invalid endpoint; use https://HOST:PORT, or http:// without TLS");
         };
 
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
@@ -127,17 +148,16 @@ impl Connection {
     }
 
     fn authorization(&self) -> Result<HeaderValue> {
-        let token = match (&self.token_file, env::var(TOKEN_VARIABLE)) {
-            (Some(path), _) => read("token file", path)?,
-            (None, Ok(token)) => token,
-            (None, Err(_)) => bail!("no token; use --token-file, or set {TOKEN_VARIABLE}"),
+        let (origin, text) = match (&self.token_file, env::var_os(TOKEN_VARIABLE)) {
+            (Some(path), _) => (path.display().to_string(), read_token_file(path)?),
+            (None, Some(text)) => (TOKEN_VARIABLE.to_owned(), text.to_string_lossy().into()),
+            (None, None) => bail!("no token; use --token-file, or set {TOKEN_VARIABLE}"),
         };
 
-        let mut header = HeaderValue::from_str(&format!("Bearer {}", token.trim()))
-            .context("the token must be one line of ASCII text")?;
-        header.set_sensitive(true);
-
-        Ok(header)
+        match text.parse::<AdminToken>() {
+            Ok(token) => Ok(token.to_authorization()),
+            Err(error) => bail!("invalid token in {origin}: {}", error.reason()),
+        }
     }
 }
 

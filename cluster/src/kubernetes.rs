@@ -12,8 +12,8 @@ use std::sync::Arc;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder};
 use hyper_util::rt::TokioExecutor;
-use kube::client::{Body, ConfigExt};
-use kube::config::Kubeconfig;
+use kube::client::{AuthError, Body, ConfigExt};
+use kube::config::{AuthInfo, Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
@@ -29,14 +29,21 @@ impl KubernetesConfig {
     /// Returns a client whose default namespace is the configured one. It has not connected yet.
     /// It neither retries requests nor limits their duration, so the caller must do both.
     pub(crate) fn client(&self) -> Result<Client, ClusterError> {
-        let client = self.load().and_then(|config| {
+        let client = self.load().and_then(|mut config| {
+            check_token(&mut config.auth_info)?;
+
             let namespace = self.namespace.as_ref();
             assemble(&config, namespace.unwrap_or(&config.default_namespace))
         });
 
         client.map_err(|error| {
+            let error = without_credentials(error);
             let reason = match &self.kubeconfig {
-                Some(path) => format!("cannot use {}: {error}", path.display()),
+                Some(path) if path.is_absolute() || path.exists() => {
+                    format!("cannot use {}: {error}", path.display())
+                }
+                // The value may be the contents of the file.
+                Some(_) => format!("{error}; give the path of a kubeconfig file"),
                 None => format!(
                     "not set, and the Pod's service account is unavailable: {error}; outside a \
                      Pod, give the path of a kubeconfig file"
@@ -54,6 +61,70 @@ impl KubernetesConfig {
     }
 }
 
+/// Replaces those errors of kube that quote a kubeconfig or the output of a credential plugin.
+fn without_credentials(error: BoxError) -> BoxError {
+    match error.downcast_ref() {
+        Some(KubeconfigError::ReadConfig(error, _)) => {
+            return format!("cannot read the file: {error}").into();
+        }
+        Some(KubeconfigError::Parse(error)) => {
+            let location = error.location();
+            let line = location.map(|location| format!(" in line {}", location.line()));
+            let line = line.unwrap_or_default();
+            return format!("invalid YAML or a value of the wrong type{line}").into();
+        }
+        _ => {}
+    }
+
+    // The start gets this error in a wrapper, and a request that renews the token gets it bare.
+    let auth_error = match error.downcast_ref() {
+        Some(kube::Error::Auth(error)) => Some(error),
+        _ => error.downcast_ref(),
+    };
+
+    match auth_error {
+        Some(AuthError::AuthExecRun { cmd, out }) => {
+            let status = out.status;
+            format!("the credential plugin {cmd} failed with {status}; run it to see why").into()
+        }
+        Some(AuthError::AuthExecParse(_)) => {
+            "the output of the credential plugin is not an `ExecCredential`".into()
+        }
+        _ => error,
+    }
+}
+
+/// Trims an inline token, and refuses one that cannot be sent. kube would panic, or fail each
+/// request without naming the cause.
+fn check_token(user: &mut AuthInfo) -> Result<(), BoxError> {
+    if let Some(token) = &mut user.token {
+        // A block scalar of YAML ends with a line break.
+        *token = token.expose_secret().trim().into();
+
+        if !token.expose_secret().bytes().all(is_token_character) {
+            return Err("`token` must be one line of ASCII text".into());
+        }
+    } else if let Some(path) = &user.token_file {
+        // kube reads the file again each minute, and sends it as it is.
+        let token =
+            fs::read(path).map_err(|error| format!("cannot read the token file: {error}"))?;
+
+        if !token.into_iter().all(is_token_character) {
+            let reason = format!(
+                "the token file {path} has a line break or a byte order mark, or is in UTF-16; \
+                 write only the token, as `printf %s` does"
+            );
+            return Err(reason.into());
+        }
+    }
+
+    Ok(())
+}
+
+const fn is_token_character(byte: u8) -> bool {
+    byte.is_ascii() && !byte.is_ascii_control()
+}
+
 fn assemble(config: &Config, namespace: &str) -> Result<Client, BoxError> {
     let mut connector = HttpsConnectorBuilder::new()
         .with_tls_config(tls_config(config)?)
@@ -66,6 +137,7 @@ fn assemble(config: &Config, namespace: &str) -> Result<Client, BoxError> {
     let http = hyper_util::client::legacy::Client::builder(TokioExecutor::new())
         .build::<_, Body>(connector.enable_http1().build());
     let service = ServiceBuilder::new()
+        .map_err(without_credentials)
         .layer(config.base_uri_layer())
         .option_layer(config.auth_layer()?)
         .layer(config.extra_headers_layer()?)
@@ -96,29 +168,49 @@ fn tls_config(config: &Config) -> Result<ClientConfig, BoxError> {
         .client_key_data
         .as_ref()
         .map(ExposeSecret::expose_secret);
-    let chain = read_pem(chain_data, user.client_certificate.as_ref())?;
-    let key = read_pem(key_data, user.client_key.as_ref())?;
+    let chain = read_pem(
+        "client-certificate",
+        chain_data,
+        user.client_certificate.as_ref(),
+    )?;
+    let key = read_pem("client-key", key_data, user.client_key.as_ref())?;
 
     match (chain, key) {
         (Some(chain), Some(key)) => {
-            let chain = CertificateDer::pem_slice_iter(&chain).collect::<Result<_, _>>()?;
-            Ok(builder.with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(&key)?)?)
+            let chain = CertificateDer::pem_slice_iter(&chain).collect::<Result<_, _>>();
+            let chain = chain.map_err(|_| invalid_pem("client-certificate"))?;
+            let key = PrivateKeyDer::from_pem_slice(&key).map_err(|_| invalid_pem("client-key"))?;
+            Ok(builder.with_client_auth_cert(chain, key)?)
         }
         (None, None) => Ok(builder.with_no_client_auth()),
         _ => Err("set both `client-certificate` and `client-key`".into()),
     }
 }
 
-/// Returns a PEM document that a kubeconfig has either as base64 `data` or in a `file`.
+/// Returns the PEM document `key`, which a kubeconfig has either as base64 `data` or in a `file`.
+/// An error quotes neither, because each may be a private key.
 fn read_pem(
+    key: &str,
     data: Option<&str>,
     file: Option<&impl AsRef<Path>>,
 ) -> Result<Option<Vec<u8>>, BoxError> {
-    Ok(match (data, file.map(AsRef::as_ref)) {
-        (Some(data), _) => Some(BASE64_STANDARD.decode(data.trim())?),
+    let pem = match (data, file) {
+        (Some(data), _) => BASE64_STANDARD
+            .decode(data.trim())
+            .map_err(|_| format!("`{key}-data` is not one line of base64"))?,
         (None, Some(file)) => {
-            Some(fs::read(file).map_err(|error| format!("{}: {error}", file.display()))?)
+            fs::read(file).map_err(|error| format!("cannot read the file in `{key}`: {error}"))?
         }
-        (None, None) => None,
-    })
+        (None, None) => return Ok(None),
+    };
+
+    Ok(Some(pem))
+}
+
+/// Replaces an error of the parser, which quotes the offending line.
+fn invalid_pem(key: &str) -> String {
+    format!(
+        "`{key}` is not valid PEM; it needs its line breaks, and must be UTF-8 without a byte \
+         order mark"
+    )
 }

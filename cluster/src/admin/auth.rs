@@ -55,8 +55,12 @@ pub(crate) fn load_token(config: &AdminConfig) -> Result<Option<AdminToken>, Clu
         (Some(token), None) => ("admin.token", token.clone()),
         (None, Some(path)) => {
             let contents = read_file(path, MAX_FILE_SIZE).map_err(|error| {
-                let path = path.display();
-                ClusterError::config(TOKEN_FILE, format!("cannot read {path}: {error}; {REMEDY}"))
+                let reason = if AdminToken::resembles(path) {
+                    format!("cannot read the file: {error}; give its path, or set `admin.token`")
+                } else {
+                    format!("cannot read {}: {error}; {REMEDY}", path.display())
+                };
+                ClusterError::config(TOKEN_FILE, reason)
             })?;
             (TOKEN_FILE, String::from_utf8_lossy(&contents).into_owned())
         }
@@ -111,11 +115,11 @@ pub(super) async fn guard(
     }
 
     let method = request.method().clone();
-    let uri = request.uri().clone();
+    let uri = request.uri().to_string();
     let is_privileged = method != Method::GET;
 
     if is_privileged && !access.allow_writes {
-        tracing::warn!(%client, %method, %uri, "admin write refused");
+        tracing::warn!(%client, %method, uri, "admin write refused");
         let message = "the admin API of this node is read-only; to allow changes and backups, \
                        restart it with `admin.allow_writes = true`";
         return ApiError::new(StatusCode::FORBIDDEN, message).into_response();
@@ -123,7 +127,7 @@ pub(super) async fn guard(
 
     if is_privileged {
         // Logged first, because the handler is dropped if the client disconnects.
-        tracing::info!(%client, %method, %uri, "admin write requested");
+        tracing::info!(%client, %method, uri, "admin write requested");
     }
 
     let response = timeout(REQUEST_TIMEOUT, next.run(request))
@@ -135,7 +139,7 @@ pub(super) async fn guard(
 
     if is_privileged {
         let status = response.status().as_u16();
-        tracing::info!(%client, %method, %uri, status, "admin write finished");
+        tracing::info!(%client, %method, uri, status, "admin write finished");
     }
 
     response

@@ -85,7 +85,7 @@ async fn next_chunk(
     let result = task.await.map_err(|error| BackupError::Io(error.into()))?;
     if let Err(error) = result {
         // The client sees only that the response was aborted.
-        tracing::warn!(%error, "backup failed");
+        tracing::warn!(error = error.to_string(), "backup failed");
         return Err(error);
     }
 

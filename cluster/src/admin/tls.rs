@@ -56,7 +56,7 @@ impl ServerTls {
 
         let files = Files {
             certificate: certificate.clone(),
-            key: key.clone(),
+            key: key.to_path_buf(),
             ca: ca.clone(),
         };
         let acceptor = load(&files, &identity)

@@ -153,7 +153,13 @@ pub(super) async fn resolve(
             )));
         }
 
-        tracing::warn!(transaction = %id, ?decision, reason, "forcing a heuristic decision");
+        let transaction = id.to_string();
+        tracing::warn!(
+            transaction,
+            ?decision,
+            reason,
+            "forcing a heuristic decision"
+        );
     }
 
     let peers = Peers::of(&cluster).await;
