@@ -48,10 +48,11 @@ function table(id, headings, rows) {
 /** Returns a row for each entry of `object`: its name, followed by the result of `cells`. */
 const rows = (object, cells) => Object.entries(object ?? {}).map(([name, value]) => [name, ...cells(value, name)]);
 
-function renderCluster({ name, node, not_ready, cluster }) {
+function renderCluster({ name, node, is_ready, not_ready, cluster }) {
   show('title', document.title = `${node} in cluster ${name}`);
-  show('status', not_ready.length ? bad('not ready') : good('ready'));
-  const problems = [...not_ready, ...cluster.unresponsive.map(component => `${component} does not respond`)];
+  show('status', is_ready ? good('ready') : bad('not ready'));
+  const reasons = is_ready ? [] : not_ready ?? ["To see why, enter the admin token, or read the node's log."];
+  const problems = [...reasons, ...cluster.unresponsive.map(component => `${component} does not respond`)];
   show('problems', ...problems.map(problem => element('li', {}, problem)));
 
   table('members', ['Node', 'State'], rows(cluster.members, state => [state === 'alive' ? good(state) : bad(state)]));
@@ -190,11 +191,13 @@ async function load(path, secret = token) {
   throw new Error(body.error ?? `status ${response.status}`);
 }
 
+/** A plain system has no state besides its actors, so it has no private route for that. */
+const loadState = () => load(isCluster && token ? 'v1/state' : 'state');
 const loadActors = () => load(`${token ? 'v1/' : ''}actors?max_children=60`);
 
 async function refresh() {
   try {
-    const [state, actors] = await Promise.all([load('state'), loadActors()]);
+    const [state, actors] = await Promise.all([loadState(), loadActors()]);
     isCluster = state !== null;
     $('details').hidden = !(isCluster && token);
     if (isCluster) renderCluster(state);
@@ -234,7 +237,7 @@ addEventListener('submit', async event => {
   try {
     await load('v1/actors?max_depth=0', entered);
     token = entered;
-    $('unlock').hidden = true;
+    $('unlock').hidden = $('hint').hidden = true;
     $('lock').hidden = false;
     refreshDetails();
   } catch (error) {

@@ -42,6 +42,9 @@ pub(crate) struct Inner {
     pub(crate) entity_runtime: OnceCell<EntityRuntime>,
     pub(crate) release_check: ReleaseCheck,
     pub(crate) coordinator: OnceCell<Coordinator>,
+    /// The reasons for unreadiness that a probe has logged last. Empty while the node is ready.
+    #[cfg(feature = "axum")]
+    pub(crate) logged_unreadiness: Mutex<String>,
 }
 
 impl Cluster {
@@ -60,6 +63,8 @@ impl Cluster {
             entity_runtime: OnceCell::new(),
             release_check: ReleaseCheck::default(),
             coordinator: OnceCell::new(),
+            #[cfg(feature = "axum")]
+            logged_unreadiness: Mutex::default(),
         }))
     }
 

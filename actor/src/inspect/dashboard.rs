@@ -29,8 +29,9 @@ impl System {
     ///
     /// The page shows the supervision tree with each actor's queued messages, message rate and
     /// restarts, and highlights [cycles of asks](crate::Snapshot::ask_cycles). It changes nothing
-    /// and loads nothing from other hosts. It shows the keys of actors only after `token` has
-    /// been entered, and never if that is `None`. Use HTTPS unless the network is trusted.
+    /// and loads nothing from other hosts. It shows the names and keys of actors only after `token`
+    /// has been entered, and never if that is `None`. Until then, it shows each actor as its
+    /// message type and its ID. Use HTTPS unless the network is trusted.
     ///
     /// A cluster has a `dashboard` method of its own, which adds its components.
     ///

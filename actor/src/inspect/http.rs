@@ -71,23 +71,25 @@ impl ActorRow {
     }
 }
 
-/// Whether a response shows the keys of keyed actors.
+/// Whether a response shows the names of actors, which include the keys of keyed actors.
+///
+/// A literal cannot be told from a name with a user's data in it, so all are treated alike.
 #[derive(Clone, Copy)]
-enum Keys {
+enum Names {
     Shown,
     Hidden,
 }
 
 /// The way in which a response shows paths.
 enum Paths<'a> {
-    WithKeys,
-    /// Maps the paths that the response needs to their form without keys.
-    WithoutKeys(BTreeMap<&'a str, String>),
+    WithNames,
+    /// Maps the paths that the response needs to their form without names.
+    WithoutNames(BTreeMap<&'a str, String>),
 }
 
 impl<'a> Paths<'a> {
-    /// Replaces each key with the actor's ID, for those actors whose paths are `needed`.
-    fn without_keys(snapshot: &'a Snapshot, needed: &BTreeSet<&str>) -> Self {
+    /// Replaces each name, for those actors whose paths are `needed`.
+    fn without_names(snapshot: &'a Snapshot, needed: &BTreeSet<&str>) -> Self {
         let mut paths = BTreeMap::new();
         let mut ancestors = Vec::<&ActorInfo>::new();
         for actor in &snapshot.actors {
@@ -95,30 +97,39 @@ impl<'a> Paths<'a> {
             ancestors.push(actor);
 
             if needed.contains(actor.path.as_str()) {
-                let segments = ancestors.iter().map(|ancestor| {
-                    if ancestor.is_keyed {
-                        format!("/#{}", ancestor.id.as_u64())
-                    } else {
-                        format!("/{}", ancestor.path.name())
-                    }
-                });
+                let segments = ancestors.iter().copied().map(anonymous_segment);
                 paths.insert(actor.path.as_str(), segments.collect());
             }
         }
 
-        Self::WithoutKeys(paths)
+        Self::WithoutNames(paths)
     }
 
     fn show(&self, path: &ActorPath) -> String {
         match self {
-            Self::WithKeys => path.to_string(),
-            Self::WithoutKeys(paths) => match paths.get(path.as_str()) {
+            Self::WithNames => path.to_string(),
+            Self::WithoutNames(paths) => match paths.get(path.as_str()) {
                 Some(path) => path.clone(),
-                // The path of an actor that is not in the snapshot may contain a key.
+                // The path of an actor that is not in the snapshot has names too.
                 None => "(not on this node)".to_owned(),
             },
         }
     }
+}
+
+/// Returns the last segment of the path of `actor` without its name, such as `/CartMsg#7`.
+fn anonymous_segment(actor: &ActorInfo) -> String {
+    // The root has the same name in every system.
+    if actor.tree_depth == 0 {
+        return actor.path.to_string();
+    }
+
+    // `shop::Envelope<shop::CartMsg>` becomes `Envelope<CartMsg>`.
+    let is_delimiter = |character| "<(,[& ".contains(character);
+    let paths = actor.message_type.split_inclusive(is_delimiter);
+    let message_type: String = paths.filter_map(|path| path.rsplit("::").next()).collect();
+
+    format!("/{message_type}{}", actor.id)
 }
 
 #[derive(Deserialize)]
@@ -140,8 +151,9 @@ impl System {
     ///   many keyed actors. It prefers those that wait for a reply, have queued messages, are
     ///   handling one, have restarted, or have handled the most, in that order.
     ///
-    /// A keyed actor is shown as `#ID` instead of by its key. Each request visits every actor, so
-    /// poll at most every few seconds.
+    /// It has no authentication, and a name or a key can contain a user's data. Each actor is
+    /// therefore shown as its message type and its ID, as in `/user/CartMsg#7`. Each request visits
+    /// every actor, so poll at most every few seconds.
     ///
     /// ```
     /// # use greenroom::System;
@@ -153,18 +165,18 @@ impl System {
     /// # let _: axum::Router = service; Ok(()) }
     /// ```
     pub fn routes(&self) -> Router {
-        self.actor_routes(Keys::Hidden)
+        self.actor_routes(Names::Hidden)
     }
 
-    /// Like [`routes`](Self::routes), but shows the keys of actors. Mount it only behind your own
-    /// authentication.
+    /// Like [`routes`](Self::routes), but shows the names and keys of actors. Mount it only behind
+    /// your own authentication.
     pub fn routes_with_keys(&self) -> Router {
-        self.actor_routes(Keys::Shown)
+        self.actor_routes(Names::Shown)
     }
 
-    fn actor_routes(&self, keys: Keys) -> Router {
+    fn actor_routes(&self, names: Names) -> Router {
         let system = self.clone();
-        let list = async move |Query(query)| Json(list_actors(&system, &query, keys));
+        let list = async move |Query(query)| Json(list_actors(&system, &query, names));
         Router::new().route("/actors", get(list))
     }
 }
@@ -221,22 +233,22 @@ fn interest(actor: &ActorInfo) -> impl Ord + use<> {
     )
 }
 
-fn list_actors(system: &System, query: &ActorsQuery, keys: Keys) -> ActorsResponse {
+fn list_actors(system: &System, query: &ActorsQuery, names: Names) -> ActorsResponse {
     let snapshot = system.inspect();
     let actors = query.select(&snapshot);
     let mut cycles = snapshot.ask_cycles();
     cycles.truncate(MAX_ACTORS);
 
-    let paths = match keys {
-        Keys::Shown => Paths::WithKeys,
-        Keys::Hidden => {
+    let paths = match names {
+        Names::Shown => Paths::WithNames,
+        Names::Hidden => {
             let needed = actors
                 .iter()
                 .chain(cycles.iter().flatten())
                 .flat_map(|actor| actor.waits_for.iter().chain([&actor.path]))
                 .map(ActorPath::as_str)
                 .collect();
-            Paths::without_keys(&snapshot, &needed)
+            Paths::without_names(&snapshot, &needed)
         }
     };
 

@@ -50,6 +50,9 @@ pub struct ActorInfo {
     /// the one it has waited for longest. The path of a remote actor starts with its node, as in
     /// `/@n2/user/stock`.
     pub waits_for: Option<ActorPath>,
+    /// What describes the actor where its name must not be shown.
+    #[cfg(feature = "axum")]
+    pub(super) message_type: &'static str,
 }
 
 /// A snapshot of all actors in a system.
@@ -224,5 +227,7 @@ fn actor_info(cell: &dyn AnyCell, tree_depth: usize) -> ActorInfo {
             Some(node) => ActorPath::root(&format!("@{node}{}", target.path())),
             None => target.path(),
         }),
+        #[cfg(feature = "axum")]
+        message_type: cell.message_type(),
     }
 }

@@ -76,10 +76,10 @@ async fn actor_tree_is_served_as_json() {
     for fragment in [
         r#""system":"shown","count":3"#,
         concat!(
-            r#""path":"/user/echo","tree_depth":1,"state":"running","#,
+            r#""path":"/user/EchoMsg#2","tree_depth":1,"state":"running","#,
             r#""queued":0,"capacity":1024,"handled":1"#,
         ),
-        r#""path":"/user/echo/child""#,
+        r#""path":"/user/EchoMsg#2/EchoMsg#3""#,
         r#""dead_letters":[]"#,
     ] {
         assert!(
@@ -88,15 +88,18 @@ async fn actor_tree_is_served_as_json() {
         );
     }
 
+    let (_, with_names) = send(system.routes_with_keys(), "/actors", "").await;
+    assert!(with_names.contains("/user/echo/child"), "{with_names}");
+
     let (_, shallow) = get(&system, "/actors?max_depth=1").await;
     assert!(
-        shallow.contains(r#""count":3"#) && !shallow.contains("child"),
+        shallow.contains(r#""count":3"#) && !shallow.contains("#3"),
         "{shallow}"
     );
 
     let (_, root_only) = get(&system, "/actors?max_children=0").await;
     assert!(
-        root_only.contains(r#""path":"/user""#) && !root_only.contains("echo"),
+        root_only.contains(r#""path":"/user""#) && !root_only.contains("Echo"),
         "{root_only}"
     );
     assert_eq!(
@@ -108,7 +111,9 @@ async fn actor_tree_is_served_as_json() {
 #[tokio::test(start_paused = true)]
 async fn dashboard_shows_a_cycle_among_many_actors_and_keys_only_with_the_token() {
     let system = System::new("shown");
-    let players = system.keyed_actors("players", |_: &String| Player).await;
+    let players = system
+        .keyed_actors("secret_players", |_: &String| Player)
+        .await;
     let players = players.expect("actors start");
     let player = |key: &str| players.get(&format!("secret-{key}")).expect("a valid key");
     drop(["1", "2", "3", "4"].map(player));
@@ -130,7 +135,7 @@ async fn dashboard_shows_a_cycle_among_many_actors_and_keys_only_with_the_token(
     };
 
     let with_keys = list("/dashboard/v1/actors", TOKEN).await;
-    let cycle = ["a", "b"].map(|key| format!("/user/players/secret-{key}"));
+    let cycle = ["a", "b"].map(|key| format!("/user/secret_players/secret-{key}"));
     assert_eq!(with_keys["cycles"], json!([cycle]));
 
     let actors = with_keys["actors"].as_array().expect("an array");
@@ -143,11 +148,10 @@ async fn dashboard_shows_a_cycle_among_many_actors_and_keys_only_with_the_token(
     assert_eq!(keys, ["busy", "hung", "restarted", "before", "a", "b"]);
     assert_eq!([2, 3].map(|row| &actors[row]["is_handling"]), [false, true]);
 
-    let cycle = [6, 7].map(|row| format!("/user/players/#{}", actors[row]["id"]));
-    assert_eq!(
-        list("/dashboard/actors", "").await["cycles"],
-        json!([cycle])
-    );
+    let without_keys = list("/dashboard/actors", "").await;
+    let parent = without_keys["actors"][1]["path"].as_str().expect("a path");
+    let cycle = [6, 7].map(|row| format!("{parent}/PlayerMsg#{}", actors[row]["id"]));
+    assert_eq!(without_keys["cycles"], json!([cycle]));
     assert!(!get(&system, "/actors").await.1.contains("secret"));
 
     for (routes, token, error) in [

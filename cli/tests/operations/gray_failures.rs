@@ -95,14 +95,17 @@ async fn etcd_leader_without_its_peers_or_its_database_hands_its_work_over() {
     }
 
     let postgres = testbed.postgres.as_ref().expect("there is a database");
-    for (is_read_only, expected) in [(true, "the database is read-only"), (false, "ok")] {
+    for (is_read_only, expected) in [(true, "the database is read-only"), (false, "[]")] {
         postgres.psql(&format!(
             "ALTER SYSTEM SET default_transaction_read_only = {is_read_only}"
         ));
         postgres.psql("SELECT pg_reload_conf()");
 
-        for name in NODES {
-            let says_so = async || testbed.rig.get(name, "/readyz").await.1.contains(expected);
+        for node in 0..NODES.len() {
+            let says_so = async || {
+                let status = testbed.status(node).await;
+                status["not_ready"].to_string().contains(expected)
+            };
             eventually(expected, says_so).await;
         }
     }

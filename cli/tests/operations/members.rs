@@ -65,11 +65,8 @@ async fn drain_moves_shards_and_leaderships_until_it_is_undone() {
     let status = cli.json("drain n2").await;
     assert_eq!((&status["shards"], led_logs(&status)), (&0.into(), vec![]));
 
-    let (code, reasons) = rig.get("n2", "/readyz").await;
-    assert!(
-        code == 503 && reasons.contains("drained"),
-        "{code} {reasons}"
-    );
+    assert_eq!(rig.get("n2", "/readyz").await.0, 503);
+    assert_contains(&rig.log("n2"), &["the node is drained"]);
     assert_eq!(rig.increment("n2", "visits", "b").await, 2);
     assert_contains(&cli.ok("members").await, &["drained", "voter"]);
 

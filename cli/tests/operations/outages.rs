@@ -12,11 +12,7 @@ const NODES: [&str; 3] = ["n1", "n2", "n3"];
 
 /// Waits until `node` is not ready, checks that it is live but accepts no write, and returns why.
 async fn wait_until_unavailable(rig: &Rig, node: &str) -> String {
-    let mut response = (0, String::new());
-    let is_unready = async || {
-        response = rig.get(node, "/readyz").await;
-        response.0 == 503
-    };
+    let is_unready = async || rig.get(node, "/readyz").await.0 == 503;
     eventually("the node is not ready", is_unready).await;
 
     let url = format!("http://{}/counters/outage", rig.nodes[node].http);
@@ -25,7 +21,11 @@ async fn wait_until_unavailable(rig: &Rig, node: &str) -> String {
     assert!(matches!(status, 0 | 503), "{status} {body}");
     assert_eq!(rig.get(node, "/healthz").await.0, 200);
 
-    response.1
+    let log = rig.log(node);
+    let line = log
+        .lines()
+        .rfind(|line| line.contains("the node is not ready"));
+    line.expect("the probe has logged the reason").to_owned()
 }
 
 /// Checks that `node` serves again, and that no write was lost or repeated.

@@ -4,6 +4,7 @@ use axum::extract::State;
 use axum::routing::get;
 use axum::{Json, Router};
 use futures::future::join;
+use greenroom_durable::inspect::ClusterInfo;
 use serde_json::{Value, json};
 
 use super::routes;
@@ -21,9 +22,10 @@ impl Cluster {
     /// start later. It changes nothing.
     ///
     /// After the token from `admin.token_file` or `admin.token` has been entered, it also shows the
-    /// keys of entities, and for the whole cluster: the unfinished sagas and their timelines, the
-    /// history of an entity, tasks, parked messages and the errors of projections. That needs no
-    /// `admin.listen`. Use HTTPS unless the network is trusted.
+    /// names of actors, the keys of entities and why the node is not ready. For the whole cluster,
+    /// it then shows the unfinished sagas and their timelines, the history of an entity, tasks,
+    /// parked messages and the errors of projections. That needs no `admin.listen`. Use HTTPS
+    /// unless the network is trusted.
     ///
     /// ```
     /// # fn routes(api: axum::Router, cluster: &greenroom::cluster::Cluster) -> axum::Router {
@@ -32,18 +34,34 @@ impl Cluster {
     /// ```
     pub fn dashboard(&self) -> Router {
         let token = self.registry().admin.token.get().cloned();
-        let state = get(state).with_state(self.clone());
-        let queries = routes::queries().with_state(self.clone());
-        self.system().dashboard_with(token, state, queries)
+        let state = get(public_state).with_state(self.clone());
+        let private = routes::queries().route("/state", get(private_state));
+        let private = private.with_state(self.clone());
+        self.system().dashboard_with(token, state, private)
     }
 }
 
-async fn state(State(cluster): State<Cluster>) -> Json<Value> {
+async fn public_state(State(cluster): State<Cluster>) -> Json<Value> {
+    let (is_ready, info) = join(cluster.probe(), cluster.inspect()).await;
+    state(&cluster, is_ready, &info.redacted()).into()
+}
+
+/// Adds the reasons for unreadiness, and the IDs of stuck sagas.
+async fn private_state(State(cluster): State<Cluster>) -> Json<Value> {
     let (readiness, info) = join(cluster.readiness(), cluster.inspect()).await;
-    Json(json!({
+
+    let mut state = state(&cluster, readiness.is_ok(), &info);
+    if let Err(error) = readiness {
+        state["not_ready"] = error.reasons.into();
+    }
+    state.into()
+}
+
+fn state(cluster: &Cluster, is_ready: bool, info: &ClusterInfo) -> Value {
+    json!({
         "name": cluster.0.config.cluster_name,
         "node": cluster.node().name(),
-        "not_ready": readiness.err().map(|error| error.reasons).unwrap_or_default(),
-        "cluster": info.redacted(),
-    }))
+        "is_ready": is_ready,
+        "cluster": info,
+    })
 }

@@ -5,6 +5,8 @@ mod links;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod readiness;
+#[cfg(feature = "axum")]
+mod routes;
 
 pub(crate) use health::start_health_checks;
 pub use readiness::NotReady;

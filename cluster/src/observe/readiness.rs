@@ -1,6 +1,5 @@
-//! Liveness and readiness, and the HTTP routes that report them.
+//! Readiness: whether a node can serve requests, and why not.
 
-#[cfg(feature = "axum")]
 use futures::FutureExt;
 use futures::future::{BoxFuture, join, join_all};
 use greenroom_protocols::Health;
@@ -10,8 +9,6 @@ use tokio::time::timeout;
 
 use super::links::NO_LEASE;
 use crate::cluster::Cluster;
-#[cfg(feature = "axum")]
-use crate::components::ClusterExt;
 
 /// The error of [`Cluster::readiness`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -19,6 +16,7 @@ use crate::components::ClusterExt;
 #[non_exhaustive]
 pub struct NotReady {
     /// What keeps the node from serving, such as `log "stock" has no leader`. Never empty.
+    /// They can quote errors, keys and payloads, so show them only to operators.
     pub reasons: Vec<String>,
 }
 
@@ -26,9 +24,11 @@ impl Cluster {
     /// Checks whether this node can serve requests. Takes at most `health.timeout`, 0.8 s by
     /// default.
     ///
-    /// A node is ready if it is not shutting down or drained, is a member of the cluster, has no
-    /// component that is still starting, and can make a linearizable read from each of its logs. An
-    /// application's log on embedded Raft is exempt while it has no leader, as in a rollout. A
+    /// A node is ready if it has had no fatal error, is not shutting down or drained, is a member
+    /// of the cluster, has no component that is still starting, and can make a linearizable read
+    /// from each of its logs.
+    ///
+    /// An application's log on embedded Raft is exempt while it has no leader, as in a rollout. A
     /// node that joins as a voter must have been promoted in each of them; a learner does not wait
     /// for that, but must reach the stores of entities and sagas through a voter. If the node has
     /// sharded actors or entities, it needs a lease, and a running node that it reaches must take
@@ -51,6 +51,11 @@ impl Cluster {
 
     fn readiness_boxed(&self) -> BoxFuture<'_, Result<(), NotReady>> {
         Box::pin(async move {
+            if let Some(failure) = self.system().failed().now_or_never() {
+                let reasons = vec![format!("fatal error: {failure}")];
+                return Err(NotReady { reasons });
+            }
+
             if self.is_shutting_down() {
                 let reasons = vec!["the node is shutting down".to_owned()];
                 return Err(NotReady { reasons });
@@ -158,70 +163,5 @@ impl Cluster {
         }
 
         Ok(Some(format!("voters are missing: {}", missing.join(", "))))
-    }
-
-    /// Returns a router with the [health probes](Self::health_routes) and the routes below. They
-    /// have no authentication, and show the names of nodes, components and actors, but no keys of
-    /// entities or IDs of sagas. They also cover components that start later.
-    ///
-    /// | Route | Response |
-    /// | --- | --- |
-    /// | `GET /cluster` | This node's view of the members and components, as JSON |
-    /// | `GET /actors` | The supervision tree and dead letter counts, as JSON |
-    #[cfg(feature = "axum")]
-    pub fn routes(&self) -> axum::Router {
-        let cluster = self.clone();
-        let inspect = async move || axum::Json(cluster.inspect().await.redacted());
-        self.health_routes()
-            .merge(self.system().routes())
-            .route("/cluster", axum::routing::get(inspect))
-    }
-
-    /// Returns a router with only the health probes.
-    ///
-    /// | Route | Response |
-    /// | --- | --- |
-    /// | `GET /healthz` | 200, or 503 after a fatal error or once the system has stopped |
-    /// | `GET /readyz` | 200 if [ready](Self::readiness), or 503 with one reason per line |
-    ///
-    /// `/healthz` does not depend on other nodes, because a restart would not restore a quorum.
-    ///
-    /// ```
-    /// # fn routes(api: axum::Router, cluster: &greenroom::cluster::Cluster) -> axum::Router {
-    /// api.merge(cluster.health_routes())
-    /// # }
-    /// ```
-    #[cfg(feature = "axum")]
-    pub fn health_routes(&self) -> axum::Router {
-        use axum::http::StatusCode;
-        use axum::routing::get;
-
-        let respond = |problem: Option<String>| match problem {
-            None => (StatusCode::OK, "ok\n".to_owned()),
-            Some(problem) => (StatusCode::SERVICE_UNAVAILABLE, problem + "\n"),
-        };
-
-        let cluster = self.clone();
-        let healthz = async move || respond(cluster.check_liveness());
-
-        let cluster = self.clone();
-        let readyz = async move || {
-            let readiness = cluster.readiness().await;
-            respond(readiness.err().map(|error| error.reasons.join("\n")))
-        };
-
-        axum::Router::new()
-            .route("/healthz", get(healthz))
-            .route("/readyz", get(readyz))
-    }
-
-    #[cfg(feature = "axum")]
-    fn check_liveness(&self) -> Option<String> {
-        if let Some(failure) = self.system().failed().now_or_never() {
-            return Some(format!("fatal error: {failure}"));
-        }
-
-        let terminated = self.system().terminated().now_or_never();
-        terminated.map(|_| "the actor system has stopped".to_owned())
     }
 }

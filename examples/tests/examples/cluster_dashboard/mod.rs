@@ -160,7 +160,7 @@ async fn check_embedded_dashboard(browser: &WebDriver) -> WebDriverResult<()> {
         ("#transactions", "default"),
         ("#participants", "wallet-node-2"),
         ("#breakers", "bank"),
-        ("#actors", "gateway"),
+        ("#actors", "GatewayMsg"),
     ] {
         wait_for_text(browser, selector, text).await?;
     }

@@ -92,6 +92,9 @@ async fn check_shop(browser: &WebDriver) -> TestResult {
     let (waiting, url, _) = start("a", Some(format!("a={free},b=127.0.0.1:2,c=127.0.0.1:3")));
     browser.goto(format!("{url}/")).await?;
     wait_for_text(browser, "#status", "✗ not ready").await?;
+    wait_for_text(browser, "#problems", "enter the admin token").await?;
+    assert_high_contrast(browser).await?;
+    submit(browser, "unlock", &[TOKEN]).await?;
     wait_for_text(browser, "#problems", "b at 127.0.0.1:2").await?;
     assert_high_contrast(browser).await?;
 
@@ -269,7 +272,12 @@ async fn check_system(browser: &WebDriver) -> TestResult {
         .timeout(Duration::from_secs(600));
 
     let check = async {
-        browser.goto(serve(system.dashboard(None)).await?).await?;
+        let dashboard = system.dashboard(Some(TOKEN.parse()?));
+        browser.goto(serve(dashboard).await?).await?;
+        wait_for_text(browser, "#cycles", "→ /user/WorkerMsg#").await?;
+        wait_for_text(browser, "#hint", "need the admin token").await?;
+
+        submit(browser, "unlock", &[TOKEN]).await?;
         wait_for_text(
             browser,
             "#cycles",

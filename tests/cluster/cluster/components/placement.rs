@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use crate::shop::{
-    Deployment, VOTERS, add, assert_contains, counters, get, start, stop, wait_until_ready,
+    Deployment, VOTERS, add, assert_contains, counters, start, stop, wait_until_ready,
 };
 
 async fn kv(cluster: &Cluster) -> ReplicatedLog<KeyValue> {
@@ -209,10 +209,10 @@ async fn transactions_span_nodes_and_lost_coordinators_are_replaced() {
     stop(&nodes[3]).await;
     let is_replaced = async || {
         sleep(Duration::from_secs(1)).await;
-        let actors = join_all(nodes[..3].iter().map(|node| get(node, "/actors"))).await;
-        actors
+        let mut actors = nodes[..3]
             .iter()
-            .any(|(_, body)| body.contains("/user/shop.eu-central"))
+            .flat_map(|node| node.system().inspect().actors);
+        actors.any(|actor| actor.path.as_str().starts_with("/user/shop.eu-central"))
     };
     eventually("a voter runs a replacement", is_replaced).await;
 }

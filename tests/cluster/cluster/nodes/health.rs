@@ -7,8 +7,10 @@ use futures::future::try_join_all;
 use greenroom::{ShutdownPhase, System};
 use greenroom_cluster::Cluster;
 use greenroom_protocols::replicated_log::{KeyValue, MemberKind, ProposeError, ReplicatedLogExt};
+use greenroom_support::logs::{Filter, Logs};
 use greenroom_support::wait::eventually;
 use tokio::time::{sleep, timeout};
+use tracing::Level;
 
 use crate::shop::{
     Deployment, VOTERS, assert_contains, counters, get, start, start_in, stop, wait_until_ready,
@@ -21,6 +23,15 @@ const SLOW_RAFT: &str = r#"
     raft.election_timeout_max = "45s"
 "#;
 
+/// Checks that `/readyz` fails with its fixed text, and returns the reasons that it hides.
+async fn hidden_reasons(node: &Cluster) -> String {
+    let body = "not ready; the node's log has the reason\n".to_owned();
+    assert_eq!(get(node, "/readyz").await, (503, body));
+
+    let error = node.readiness().await.expect_err("the node is not ready");
+    error.reasons.join("\n") + "\n"
+}
+
 #[tokio::test(start_paused = true)]
 #[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn first_start_is_healthy_but_not_ready_until_all_voters_run() {
@@ -29,11 +40,12 @@ async fn first_start_is_healthy_but_not_ready_until_all_voters_run() {
     sleep(Duration::from_secs(3)).await;
     assert_eq!(get(&nodes[0], "/healthz").await, (200, "ok\n".to_owned()));
 
-    let (status, body) = get(&nodes[0], "/readyz").await;
-    assert_eq!(status, 503);
-
+    let reasons = hidden_reasons(&nodes[0]).await;
     let missing = "voters are missing: n3 at n3:7000\n";
-    assert_contains(&body, &["log \"greenroom.events\" is starting\n", missing]);
+    assert_contains(
+        &reasons,
+        &["log \"greenroom.events\" is starting\n", missing],
+    );
 
     nodes.push(deployment.start("n3").await);
     wait_until_ready(&nodes).await;
@@ -44,7 +56,7 @@ async fn first_start_is_healthy_but_not_ready_until_all_voters_run() {
         &body,
         &[r#""n3":"alive""#, r#""greenroom.events":{"node":"n"#],
     );
-    assert_contains(&get(&nodes[0], "/actors").await.1, &["membership-n1"]);
+    assert_contains(&get(&nodes[0], "/actors").await.1, &["/user/DriverMsg"]);
 
     for (path, status) in [
         ("/healthz", 200),
@@ -61,10 +73,7 @@ async fn first_start_is_healthy_but_not_ready_until_all_voters_run() {
     let node = nodes[0].clone();
     tokio::spawn(async move { node.log::<KeyValue>("kv").await });
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(
-        get(&nodes[0], "/readyz").await,
-        (503, "log \"kv\" is starting\n".to_owned())
-    );
+    assert_eq!(hidden_reasons(&nodes[0]).await, "log \"kv\" is starting\n");
 }
 
 #[tokio::test(start_paused = true)]
@@ -85,9 +94,12 @@ async fn readiness_follows_the_quorum() {
     assert_eq!(logs.count(), 4, "{reasons:?}");
 
     sleep(Duration::from_secs(3)).await;
-    let (_, body) = get(&nodes[0], "/readyz").await;
+    let reasons = hidden_reasons(&nodes[0]).await;
     let missing = "voters are missing: n2 at n2:7000, n3 at n3:7000";
-    assert_contains(&body, &["log \"greenroom.locks\" has no leader", missing]);
+    assert_contains(
+        &reasons,
+        &["log \"greenroom.locks\" has no leader", missing],
+    );
     assert_eq!(get(&nodes[0], "/healthz").await.0, 200);
 
     wait_until_ready(&[deployment.start("n2").await, nodes[0].clone()]).await;
@@ -182,8 +194,10 @@ async fn draining_node_is_healthy_but_not_ready() {
 
     let probe = async {
         sleep(Duration::from_secs(1)).await;
-        let expected = (503, "the node is shutting down\n".to_owned());
-        assert_eq!(get(&nodes[0], "/readyz").await, expected);
+        assert_eq!(
+            hidden_reasons(&nodes[0]).await,
+            "the node is shutting down\n"
+        );
         assert_eq!(get(&nodes[0], "/healthz").await.0, 200);
     };
     tokio::join!(stop(&nodes[0]), probe);
@@ -201,6 +215,33 @@ async fn disk_failure_makes_the_node_unhealthy() {
         get(&nodes[0], "/healthz").await.0 == 503
     })
     .await;
-    assert_contains(&get(&nodes[0], "/healthz").await.1, &["fatal error: "]);
-    assert_eq!(get(&nodes[0], "/readyz").await.0, 503);
+
+    let (_, body) = get(&nodes[0], "/healthz").await;
+    assert_eq!(body, "unhealthy; the node's log has the reason\n");
+    assert_contains(&hidden_reasons(&nodes[0]).await, &["fatal error: "]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn probes_log_the_reasons_only_when_they_change() {
+    let logs = Logs::capture(Filter::AtLeast(Level::INFO));
+    let mut deployment = Deployment::default();
+    let mut nodes = deployment.start_all(&["n1"]).await;
+    let probe_repeatedly = async |node: &Cluster| {
+        for _ in 0..3 {
+            sleep(Duration::from_secs(1)).await;
+            get(node, "/readyz").await;
+        }
+    };
+
+    probe_repeatedly(&nodes[0]).await;
+    logs.assert_count(&["the node is not ready", "missing: n2 at"], 1);
+
+    nodes.push(deployment.start("n2").await);
+    probe_repeatedly(&nodes[0]).await;
+    logs.assert_count(&["the node is not ready", "missing: n3 at"], 1);
+
+    nodes.push(deployment.start("n3").await);
+    wait_until_ready(&nodes).await;
+    probe_repeatedly(&nodes[0]).await;
+    logs.assert_count(&["the node is ready"], 1);
 }
