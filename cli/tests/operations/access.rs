@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 
 use greenroom::System;
 use greenroom::cluster::Cluster;
@@ -90,8 +91,8 @@ async fn a_starting_node_answers_reads_that_have_the_token() {
     }
 
     assert_eq!(cli.json("status").await["is_draining"], false);
-    for token in [&TOKEN[1..], &TOKEN.replace('f', "e"), ""] {
-        let stranger = cli.clone().env("GREENROOM_TOKEN", token);
+    for token in [TOKEN.replace('f', "e"), TOKEN.replace('a', "b")] {
+        let stranger = cli.clone().env("GREENROOM_TOKEN", &token);
         stranger
             .fails("status --wait", &["token is missing or wrong"])
             .await;
@@ -128,6 +129,105 @@ async fn a_starting_node_answers_reads_that_have_the_token() {
     Cli::default()
         .fails("status", &["GREENROOM_ENDPOINT"])
         .await;
+}
+
+/// `Cli` checks that no output has the token.
+#[tokio::test]
+async fn token_of_any_editor_works_or_is_explained_and_is_never_printed() {
+    let system = System::new("shop");
+    let cluster = in_process::builder("n1").start(&system).await.unwrap();
+    let cli = in_process::cli(&cluster);
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let status = format!("status --token-file {}", file.path().display());
+    let from_notepad = format!("\u{feff}{TOKEN}\r\n");
+    fs::write(&file, &from_notepad).unwrap();
+    cli.ok(&status).await;
+
+    let utf16 = from_notepad.encode_utf16().flat_map(u16::to_le_bytes);
+    for (contents, cause) in [
+        (utf16.collect(), "UTF-16"),
+        (format!("{TOKEN}\n{TOKEN}").into_bytes(), "one line"),
+        (Vec::new(), "32 to"),
+    ] {
+        fs::write(&file, contents).unwrap();
+        cli.fails(&status, &["invalid token", cause]).await;
+    }
+
+    let endpoint = format!("http://ann:{TOKEN}@{}", cluster.admin_address().unwrap());
+    for (variable, value, cause) in [
+        ("GREENROOM_TOKEN_FILE", TOKEN, "give its path"),
+        ("GREENROOM_ENDPOINT", TOKEN, "invalid endpoint"),
+        ("GREENROOM_ENDPOINT", &endpoint, "a user or a password"),
+    ] {
+        let mistaken = cli.clone().env(variable, value);
+        mistaken.fails("status", &[cause]).await;
+        mistaken.ok("status --help").await;
+    }
+
+    system.shutdown().await.unwrap();
+}
+
+/// Returns `path` and all that is in it.
+fn walk(path: &Path) -> Vec<PathBuf> {
+    let children = fs::read_dir(path).into_iter().flatten().flatten();
+    let descendants = children.flat_map(|child| walk(&child.path()));
+    descendants.chain([path.to_owned()]).collect()
+}
+
+/// Returns `path` and all that is in it, as far as other users can reach it.
+fn shared_paths(path: &Path) -> Vec<PathBuf> {
+    let is_shared = |path: &Path| {
+        let metadata = path.metadata().expect("the file exists");
+        metadata.permissions().mode() & 0o077 != 0
+    };
+
+    let mut paths = walk(path);
+    paths.retain(|inner| {
+        inner
+            .ancestors()
+            .take_while(|outer| outer.starts_with(path))
+            .all(is_shared)
+    });
+    paths
+}
+
+#[tokio::test]
+async fn data_and_backups_are_private_and_no_file_is_replaced_unasked_smoke() {
+    let mut rig = Rig::new(1, 1);
+    let data_dir = rig.data_dir("n1");
+    fs::create_dir(&data_dir).unwrap();
+
+    // The second start finds the modes of an earlier release, or those of a Pod's `fsGroup`.
+    for count in 1..=2 {
+        for path in walk(&data_dir) {
+            fs::set_permissions(path, fs::Permissions::from_mode(0o775)).unwrap();
+        }
+
+        rig.start(&["n1"]).await;
+        assert_eq!(rig.increment("n1", "a", &count.to_string()).await, count);
+        rig.kill("n1").await;
+        assert_eq!(shared_paths(&data_dir), [&*data_dir]);
+    }
+
+    rig.start(&["n1"]).await;
+    let backups = rig.dir.path().join("backups");
+    let file = backups.join("backup");
+    fs::create_dir(&backups).unwrap();
+    fs::write(&file, "last week").unwrap();
+
+    let cli = rig.cli("n1");
+    let save = format!("backup save {}", file.display());
+    cli.fails(&save, &["exists", "--force"]).await;
+    assert_eq!(fs::read_to_string(&file).unwrap(), "last week");
+
+    cli.ok(&format!("{save} --force")).await;
+    assert_eq!(walk(&backups), [&*file, &*backups]);
+
+    let target = format!("--node n1 --cluster-id 1 --data-dir {}", backups.display());
+    cli.ok(&format!("backup restore {} {target}", file.display()))
+        .await;
+    assert_eq!(shared_paths(&backups), [backups]);
 }
 
 #[tokio::test]
