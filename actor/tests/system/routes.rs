@@ -76,10 +76,10 @@ async fn actor_tree_is_served_as_json() {
     for fragment in [
         r#""system":"shown","count":3"#,
         concat!(
-            r#""path":"/user/EchoMsg#2","tree_depth":1,"state":"running","#,
+            r#""path":"/user/EchoMsg#1","tree_depth":1,"state":"running","#,
             r#""queued":0,"capacity":1024,"handled":1"#,
         ),
-        r#""path":"/user/EchoMsg#2/EchoMsg#3""#,
+        r#""path":"/user/EchoMsg#1/EchoMsg#2""#,
         r#""dead_letters":[]"#,
     ] {
         assert!(
@@ -93,7 +93,7 @@ async fn actor_tree_is_served_as_json() {
 
     let (_, shallow) = get(&system, "/actors?max_depth=1").await;
     assert!(
-        shallow.contains(r#""count":3"#) && !shallow.contains("#3"),
+        shallow.contains(r#""count":3"#) && !shallow.contains("#2"),
         "{shallow}"
     );
 

@@ -80,7 +80,7 @@ async fn drain_moves_shards_and_leaderships_until_it_is_undone() {
     wait_for_shards(&cli, "n2").await;
     let audit = [
         "admin write finished",
-        "method=PUT uri=/v1/nodes/n2/drain status=200",
+        r#"method=PUT uri="/v1/nodes/n2/drain" status=200"#,
     ];
     assert_contains(&rig.log("n1"), &audit);
 }

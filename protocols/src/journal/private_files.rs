@@ -6,11 +6,6 @@
 //! `chmod` can read it for good. No mode depends on that of the directory around it, which a user
 //! may have made and may share. On systems other than Unix, they inherit their permissions.
 
-#![expect(
-    clippy::missing_errors_doc,
-    reason = "each function returns the error of the file system"
-)]
-
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
 #[cfg(unix)]

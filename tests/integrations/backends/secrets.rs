@@ -153,12 +153,14 @@ impl Fixture {
     fn postgres(&self, parameters: &str) -> String {
         let url = self.postgres.connection_string();
         let url = url.replace("user=greenroom", "user=shop");
-        format!("postgres = {{ url = \"{url} {parameters}\", lease_ttl = '2s' }}\n")
+        format!("postgres.url = \"{url} {parameters}\"\n")
     }
 
     fn postgres_cases(&self) -> Vec<Case> {
-        let password = |text: &str| self.postgres(&format!("password={text}"));
-        let file = |text: &str| self.postgres(&format!("password_file={}", self.file(text)));
+        // The default lease makes each of these cases take over 10 s.
+        let alone = |parameter: &str| self.postgres(parameter) + "postgres.lease_ttl = '2s'";
+        let password = |text: &str| alone(&format!("password={text}"));
+        let file = |text: &str| alone(&format!("password_file={}", self.file(text)));
 
         // Nothing listens there.
         let address = ports::reserve();
@@ -201,7 +203,16 @@ impl Fixture {
         let whole = format!("{database}{}", login(&format!("'{SECRET}'")));
         let in_url = url.replace("//", &format!("//root:{SECRET}@"));
 
+        let certificate = self.file(&self.issued.certificate);
+        let key_as_path = format!(
+            "[etcd]\nendpoints = '{}'\nca = '{certificate}'\ncertificate = '{certificate}'\n\
+             key = {:?}",
+            url.replace("http:", "https:"),
+            self.issued.key
+        );
+
         vec![
+            ("etcd key as its path", Refused("`etcd.key`"), key_as_path),
             ("etcd password", Ready, whole),
             (
                 "wrong etcd password",
@@ -246,7 +257,8 @@ impl Fixture {
         // Its token has expired, so the first request runs it again.
         let status = json!({ "token": SECRET, "expirationTimestamp": "2001-01-01T00:00:00Z" });
         let credential = self.file(json!({ "status": status }).to_string());
-        let fails_later = format!("cat {credential} && rm {credential} || ! echo {SECRET}");
+        let fails_later =
+            format!("cat {credential} 2>/dev/null && rm {credential} || ! echo {SECRET}");
 
         let down = NotReady("is unusable");
         vec![
@@ -437,7 +449,7 @@ async fn credentials_and_user_data_do_not_leak_when_a_node_fails_smoke() {
     let logs = Logs::capture(Filter::AtLeast(Level::TRACE));
     let mut leaks = Vec::new();
     for (number, (name, outcome, settings)) in cases.into_iter().flatten().enumerate() {
-        println!("case: {name}");
+        eprintln!("case: {name}");
         let data_dir = TempDir::new().unwrap();
         let builder = Cluster::builder().node_name("n1").data_dir(data_dir.path());
         let builder = builder.cluster_name(format!("case{number}"));

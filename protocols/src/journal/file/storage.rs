@@ -72,7 +72,8 @@ fn restrict_files(directory: &Path) -> io::Result<()> {
         let is_segment = parse_segment_name(&name).is_some();
         if is_segment || [LOCK, MANIFEST, STATE_DIRECTORY].contains(&&*name) {
             // One file of another owner must not leave the rest open.
-            result = result.and(private_files::restrict(&entry.path()));
+            let restricted = private_files::restrict(&entry.path());
+            result = result.and(restricted);
         }
     }
 

@@ -222,6 +222,7 @@ async fn disk_failure_makes_the_node_unhealthy() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn probes_log_the_reasons_only_when_they_change() {
     let logs = Logs::capture(Filter::AtLeast(Level::INFO));
     let mut deployment = Deployment::default();
