@@ -87,6 +87,10 @@ pub(crate) trait AnyCell: AnyActor + Monitored {
     /// Returns the number of messages that the mailbox has shed.
     fn shed_count(&self) -> u64;
 
+    /// Returns the name of the type of the actor's messages.
+    #[cfg(feature = "axum")]
+    fn message_type(&self) -> &'static str;
+
     /// Returns a boxed `ActorRef<M>` to this actor, which a typed lookup can downcast.
     fn into_any_ref(self: Arc<Self>) -> Box<dyn std::any::Any + Send>;
 }
@@ -498,6 +502,11 @@ impl<M: Send + 'static> AnyCell for ActorCell<M> {
 
     fn shed_count(&self) -> u64 {
         self.mailbox.shed_count()
+    }
+
+    #[cfg(feature = "axum")]
+    fn message_type(&self) -> &'static str {
+        std::any::type_name::<M>()
     }
 
     fn into_any_ref(self: Arc<Self>) -> Box<dyn std::any::Any + Send> {

@@ -36,21 +36,33 @@ async fn start_under_load(url: String) -> (Rig, Load) {
     (rig, load)
 }
 
-/// Waits until the response of `n1` to `path` has `text`, and returns it.
-async fn wait_for(rig: &Rig, path: &str, text: &str) -> String {
-    let mut body = String::new();
+/// Waits until a reason why `n1` is not ready has `text`, and returns that reason.
+async fn wait_for_reason(rig: &Rig, text: &str) -> String {
+    let mut found = None;
     let has_text = async || {
-        body = rig.get("n1", path).await.1;
-        body.contains(text)
+        let status = rig.cli("n1").json("status").await;
+        let reasons = status["not_ready"].as_array().into_iter().flatten();
+        let mut reasons = reasons.filter_map(|reason| reason.as_str());
+        found = reasons
+            .find(|reason| reason.contains(text))
+            .map(str::to_owned);
+        found.is_some()
     };
-    eventually(&format!("{path} has {text:?}"), has_text).await;
+    eventually(&format!("a reason has {text:?}"), has_text).await;
 
-    body
+    found.expect("the reason was found")
+}
+
+async fn wait_until_ready(rig: &Rig) {
+    eventually("n1 is ready", async || {
+        rig.get("n1", "/readyz").await.0 == 200
+    })
+    .await;
 }
 
 async fn check_recovered(rig: &Rig, mut load: Load) {
     load.make_progress().await;
-    wait_for(rig, "/readyz", "ok\n").await;
+    wait_until_ready(rig).await;
     load.finish(rig, "n1").await;
 }
 
@@ -85,7 +97,7 @@ async fn node_follows_a_failover_from_a_silent_primary_in_either_order() {
         let url = Server::primary_of(&servers) + " connect_timeout=600";
         let (rig, load) = start_under_load(url).await;
         let _paused = primary.pause();
-        wait_for(&rig, "/readyz", "it does not respond").await;
+        wait_for_reason(&rig, "it does not respond").await;
         standby.promote();
         check_recovered(&rig, load).await;
 
@@ -101,7 +113,7 @@ async fn node_is_not_ready_while_writes_wait_or_fail() {
     let (rig, mut load) = start_under_load(primary.connection_string()).await;
     standby.kill();
 
-    let reason = wait_for(&rig, "/readyz", "commits wait for a synchronous standby").await;
+    let reason = wait_for_reason(&rig, "commits wait for a synchronous standby").await;
     assert_contains(&reason, &["none is connected"]);
 
     let statistic = async |kind: &str, name: &str| {
@@ -123,7 +135,7 @@ async fn node_is_not_ready_while_writes_wait_or_fail() {
 
     standby.start_process();
     load.make_progress().await;
-    wait_for(&rig, "/readyz", "ok\n").await;
+    wait_until_ready(&rig).await;
 
     // As with a full tablespace, writes fail at once and reads succeed.
     primary.psql(
@@ -134,7 +146,7 @@ async fn node_is_not_ready_while_writes_wait_or_fail() {
             EXECUTE FUNCTION full_disk()",
     );
 
-    let reason = wait_for(&rig, "/readyz", "No space left on device").await;
+    let reason = wait_for_reason(&rig, "No space left on device").await;
     assert_contains(
         &reason,
         &["a write of \"counters\" has not been acknowledged"],

@@ -208,7 +208,7 @@ async fn survivor_grows_back_to_three_and_refuses_the_old_nodes() {
     kill_all(&mut rig, &["n1", "n2"]).await;
     lose_disk(&rig, "n2");
 
-    let line = format!("backup save {}", backup_file(&rig));
+    let line = format!("backup save --force {}", backup_file(&rig));
     rig.cli("n3")
         .fails(&line, &["cannot back up the log"])
         .await;
@@ -285,7 +285,7 @@ async fn cluster_with_expected_voters_is_restored_and_then_forced_slow() {
     rig.start(&OLD).await;
     assert_eq!(rig.increment("n1", "a", "1").await, 1);
 
-    let save = format!("backup save {}", backup_file(&rig));
+    let save = format!("backup save --force {}", backup_file(&rig));
     rig.cli("n1").ok(&save).await;
     kill_all(&mut rig, &OLD).await;
 

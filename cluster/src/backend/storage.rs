@@ -4,7 +4,6 @@
 //! chose the wrong store would work until its first restart.
 
 use std::error::Error;
-use std::fs::{self, DirBuilder};
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -16,7 +15,7 @@ use greenroom::{Failure, SpawnError, System};
 use greenroom_protocols::host::Retry;
 use greenroom_protocols::journal::{
     FileStorage, JournalError, JournalExt, JournalStore, RecordKey, Storage, StorageError,
-    WriteBatch, WriteOp,
+    WriteBatch, WriteOp, private_files,
 };
 use greenroom_protocols::replicated_log::NodeName;
 use greenroom_resilience::unstable::WarningLimiter;
@@ -86,15 +85,7 @@ pub(crate) fn custom(replicated: impl Storage, local: impl Storage) -> OpenStore
 
 /// Creates `directory` unless it exists. On Unix, only its owner can access a new one.
 pub(crate) fn create_data_dir(directory: &Path) -> io::Result<()> {
-    // Other users may need the parents, so those get the default mode.
-    if let Some(parent) = directory.parent() {
-        fs::create_dir_all(parent)?;
-    }
-
-    let mut builder = DirBuilder::new();
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.recursive(true).create(directory)
+    private_files::create_directory(directory)
 }
 
 /// Opens or creates the files in the data directory.
@@ -176,7 +167,12 @@ async fn open_storage(path: &Path, store: Store) -> Result<FileStorage, ClusterE
         // Opening blocks while the integrity check reads all segments.
         let result = spawn_blocking(move || FileStorage::open(owned)).await;
         match result.unwrap_or_else(|error| Err(StorageError::from_error(error))) {
-            Ok(storage) => return Ok(storage),
+            Ok(storage) => {
+                // An earlier release created the directory with the default mode. If the volume
+                // refuses the change, the files in it are still private.
+                drop(private_files::restrict(path));
+                return Ok(storage);
+            }
             Err(error) if io_kind(&error) == Some(io::ErrorKind::InvalidData) => {
                 return Err(corruption(path, store, &error));
             }

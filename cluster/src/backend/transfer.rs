@@ -11,6 +11,7 @@ use greenroom_durable::backup::transfer::{
     Export, Import, Transfer, TransferProgress, is_unfinished, verify,
 };
 use greenroom_durable::inspect::list_journals;
+use greenroom_protocols::journal::private_files;
 use greenroom_protocols::journal::{
     FileStorage, MemoryDisk, MemoryStorage, RecordKey, Storage, StorageError,
 };
@@ -92,7 +93,7 @@ pub(crate) fn export(
 
     let path = absolute(path)?;
     let parent = path.parent().unwrap_or(&path);
-    let scratch = tempfile::Builder::new()
+    let scratch = private_files::temporary_directory()
         .prefix("export-")
         .suffix(".partial")
         .tempdir_in(parent)?;
@@ -104,7 +105,7 @@ pub(crate) fn export(
     file.rewind()?;
 
     let summary = verify(&mut file, progress)?;
-    file.persist(&path)?;
+    file.persist_noclobber(&path)?;
 
     if cfg!(unix) {
         File::open(parent)?.sync_all()?;
@@ -250,7 +251,7 @@ pub(crate) fn import(
 
     // The node deletes the temporary files that it finds here.
     import.scratch = storage.directory().unwrap_or(directory);
-    fs::create_dir_all(&import.scratch)?;
+    private_files::create_directory(&import.scratch)?;
     import.run(&mut file, &node, &mut storage, progress)
 }
 

@@ -1,14 +1,13 @@
 //! [`AdminConfig`]: the `admin` keys.
 
 use std::fmt;
-use std::path::PathBuf;
 
 /// The settings of the admin API, not yet validated.
 #[derive(Default)]
 pub(crate) struct AdminConfig {
     pub(crate) listen: Option<String>,
     pub(crate) token: Option<String>,
-    pub(crate) token_file: Option<PathBuf>,
+    pub(crate) token_file: Option<super::CredentialPath>,
     pub(crate) allow_writes: bool,
 }
 

@@ -98,7 +98,7 @@ document! {
     }
     tls: TlsSection {
         certificate: String => tls.certificate = path,
-        key: String => tls.key = path,
+        key: String => tls.key = credential_path,
         ca: String => tls.ca = path,
         spiffe_id: String => tls.spiffe_id = text,
     }
@@ -110,10 +110,10 @@ document! {
         prefix: String => etcd.prefix = text,
         ca: String => etcd.ca = path,
         certificate: String => etcd.certificate = path,
-        key: String => etcd.key = path,
+        key: String => etcd.key = credential_path,
     }
     kubernetes: KubernetesSection {
-        kubeconfig: String => kubernetes.kubeconfig = path,
+        kubeconfig: String => kubernetes.kubeconfig = credential_path,
         lease: String => kubernetes.lease = text,
         lease_duration: HumanDuration => kubernetes.lease_duration = duration,
         namespace: String => kubernetes.namespace = text,
@@ -126,7 +126,7 @@ document! {
     admin: AdminSection {
         listen: String => admin.listen = admin_listen,
         token: Secret => admin.token = |Secret(token)| Ok(token),
-        token_file: String => admin.token_file = path,
+        token_file: String => admin.token_file = credential_path,
         allow_writes: bool => admin.allow_writes = Ok,
     }
     health: HealthSection {
@@ -204,6 +204,10 @@ fn path(path: String) -> Result<PathBuf, String> {
     }
 
     text(path).map(PathBuf::from)
+}
+
+fn credential_path(text: String) -> Result<super::CredentialPath, String> {
+    path(text).map(super::CredentialPath)
 }
 
 fn list(entries: Vec<String>) -> Result<Vec<String>, String> {

@@ -27,7 +27,7 @@ pub(crate) struct EtcdConfig {
     pub(crate) password: Option<Password>,
     pub(crate) ca: Option<PathBuf>,
     pub(crate) certificate: Option<PathBuf>,
-    pub(crate) key: Option<PathBuf>,
+    pub(crate) key: Option<super::CredentialPath>,
 }
 
 /// A password, which `Debug` omits.

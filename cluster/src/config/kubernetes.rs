@@ -1,6 +1,5 @@
 //! [`KubernetesConfig`]: the keys of the `kubernetes` section.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::error::ClusterError;
@@ -9,7 +8,7 @@ use crate::error::ClusterError;
 #[derive(Debug, Clone)]
 pub(crate) struct KubernetesConfig {
     /// The kubeconfig file, or `None` for the service account of the Pod.
-    pub(crate) kubeconfig: Option<PathBuf>,
+    pub(crate) kubeconfig: Option<super::CredentialPath>,
     /// The namespace, or `None` for that of the kubeconfig or the Pod.
     pub(crate) namespace: Option<String>,
     /// The name of the Lease on which the leader is elected.

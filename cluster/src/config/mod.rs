@@ -7,6 +7,7 @@
 //! variables of the process come last, and fill in only the keys that are still unset.
 
 mod admin;
+mod credential_path;
 mod discovery;
 mod disk;
 mod document;
@@ -38,3 +39,5 @@ pub(crate) use origins::Reading;
 #[cfg(feature = "postgres")]
 pub(crate) use postgres::Adjustment;
 pub(crate) use settings::{BackendKind, Config, TlsConfig};
+
+use credential_path::CredentialPath;

@@ -94,7 +94,7 @@ pub(crate) struct Config {
 pub(crate) struct TlsConfig {
     pub(crate) identity: Option<TlsIdentity>,
     pub(crate) certificate: Option<PathBuf>,
-    pub(crate) key: Option<PathBuf>,
+    pub(crate) key: Option<super::CredentialPath>,
     pub(crate) ca: Option<PathBuf>,
     pub(crate) spiffe_id: Option<String>,
 }
@@ -305,21 +305,19 @@ impl TlsConfig {
         }
 
         let files = [
-            ("tls.certificate", &self.certificate),
-            ("tls.key", &self.key),
-            ("tls.ca", &self.ca),
+            ("tls.certificate", self.certificate.as_ref()),
+            ("tls.key", self.key.as_deref()),
+            ("tls.ca", self.ca.as_ref()),
         ];
         let missing = "not set; TLS needs `tls.certificate`, `tls.key` and `tls.ca`";
-        let [certificate, key, ca] = files.map(|(key, path)| {
-            path.as_ref()
-                .ok_or_else(|| ClusterError::config(key, missing))
-        });
+        let [certificate, key, ca] =
+            files.map(|(key, path)| path.ok_or_else(|| ClusterError::config(key, missing)));
 
         let identity = TlsIdentity::from_files(certificate?, key?, ca?).map_err(|error| {
             let unreadable = match &error {
                 IdentityError::Read { path, .. } => files
                     .iter()
-                    .find(|(_, file)| file.as_deref().map(pem::printable_path) == Some(path)),
+                    .find(|(_, file)| file.map(|file| pem::printable_path(file)) == Some(path)),
                 _ => None,
             };
 

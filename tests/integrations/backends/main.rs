@@ -38,6 +38,8 @@ mod postgres_alone;
 mod program;
 #[cfg(unix)]
 mod projections;
+#[cfg(unix)]
+mod secrets;
 mod settings;
 #[allow(dead_code, reason = "shared with another test target")]
 #[path = "../../cluster/cluster/shop.rs"]
