@@ -72,6 +72,7 @@ pub fn handshake(mut bytes: &[u8]) {
             newest: 1,
         },
         cluster: "shop".into(),
+        system: None,
         name: "shop-1".parse().expect("valid node name"),
         generation: NodeGeneration::new(1_000, 0, 7),
     };

@@ -50,6 +50,7 @@ pub struct NodeBuilder {
     name: String,
     address: String,
     cluster_name: String,
+    system_name: Option<Arc<str>>,
     credentials: Option<Credentials>,
     secret: Option<String>,
     insecure: bool,
@@ -68,6 +69,7 @@ impl NodeBuilder {
             name,
             address,
             cluster_name: "greenroom".to_owned(),
+            system_name: None,
             credentials: None,
             secret: None,
             insecure: false,
@@ -103,6 +105,14 @@ impl NodeBuilder {
     /// address does no harm. Default: `greenroom`.
     pub fn cluster_name(mut self, name: impl Into<String>) -> Self {
         self.cluster_name = name.into();
+        self
+    }
+
+    /// Announces `name` as that of the node's system. Two nodes that announce different ones refuse
+    /// each other, and a node that announces none accepts any.
+    #[doc(hidden)]
+    pub fn system_name(mut self, name: &str) -> Self {
+        self.system_name = Some(name.into());
         self
     }
 
@@ -357,6 +367,7 @@ async fn start(
     let identity = NodeIdentity {
         versions: PROTOCOL_VERSIONS,
         cluster: builder.cluster_name.into(),
+        system: builder.system_name,
         name,
         generation: NodeGeneration::new(
             bound.started_at_millis,

@@ -90,7 +90,8 @@ impl Shared {
             // Names are unique only within a cluster.
             Some(
                 refusal @ (HandshakeRefusal::VersionMismatch(..)
-                | HandshakeRefusal::ClusterMismatch(_)),
+                | HandshakeRefusal::ClusterMismatch(_)
+                | HandshakeRefusal::SystemMismatch(_)),
             ) => refusal,
             // Only a third node can attest that the newer process has been admitted.
             _ if is_own_name && is_superseded => HandshakeRefusal::SameName(name.clone()),

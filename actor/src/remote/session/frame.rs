@@ -61,6 +61,9 @@ pub(in crate::remote) struct Hello {
 pub(in crate::remote) struct NodeIdentity {
     pub(in crate::remote) versions: ProtocolVersions,
     pub(in crate::remote) cluster: Arc<str>,
+    /// The name of the node's system, if the cluster has only its default name. That name does not
+    /// tell two services apart.
+    pub(in crate::remote) system: Option<Arc<str>>,
     pub(in crate::remote) name: NodeName,
     pub(in crate::remote) generation: NodeGeneration,
 }
@@ -78,6 +81,13 @@ impl NodeIdentity {
         if self.cluster != other.cluster {
             let clusters = [self, other].map(|identity| Arc::clone(&identity.cluster));
             return Some(HandshakeRefusal::ClusterMismatch(clusters));
+        }
+
+        if let (Some(own), Some(others)) = (&self.system, &other.system)
+            && own != others
+        {
+            let systems = [own, others].map(Arc::clone);
+            return Some(HandshakeRefusal::SystemMismatch(systems));
         }
 
         if self.name == other.name {
@@ -127,6 +137,8 @@ pub(in crate::remote) enum HandshakeRefusal {
     TooManyPeers,
     /// Another running process has the caller's name.
     DuplicateName(Box<DuplicateName>),
+    /// Neither node was given a cluster name, and their systems have different names.
+    SystemMismatch([Arc<str>; 2]),
 }
 
 /// The error for two running processes that use the same node name.
@@ -154,6 +166,12 @@ impl fmt::Display for HandshakeRefusal {
             Self::ClusterMismatch([first, second]) => {
                 write!(f, "cluster names differ ({first:?} and {second:?})")
             }
+            Self::SystemMismatch([first, second]) => write!(
+                f,
+                "the systems {first:?} and {second:?} both leave `cluster.name` unset: to form one \
+                 cluster, set `cluster.name = \"greenroom\"` on its nodes, or for a new, empty \
+                 cluster, choose another name and another `node.data_dir`"
+            ),
             Self::SameName(name) => {
                 write!(f, "both nodes are named {name}: give each its own name")
             }

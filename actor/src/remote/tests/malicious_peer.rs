@@ -34,6 +34,7 @@ fn hello(name: &str) -> Frame<Packet> {
         identity: NodeIdentity {
             versions,
             cluster: "shop".into(),
+            system: None,
             name: name.parse().expect("valid node name"),
             generation: NodeGeneration::new(1, 0, 1),
         },

@@ -61,6 +61,7 @@ enum WireRefusal<'a> {
     CertificateMismatch(&'a str),
     TooManyPeers,
     DuplicateName(Box<DuplicateName>),
+    SystemMismatch(&'a str, &'a str),
 }
 
 /// Appends `frame` to `dst`, without a length prefix.
@@ -88,6 +89,13 @@ pub(in crate::remote) fn encode(frame: &Frame<Packet>, dst: &mut BytesMut) {
     if let Some(body) = body {
         dst.extend_from_slice(body);
     }
+
+    if let Frame::Hello(Hello { identity, .. }) = frame
+        && identity.system.is_some()
+    {
+        postcard::to_extend(&identity.system.as_deref(), dst)
+            .expect("a string is serializable, and writing to memory cannot fail");
+    }
 }
 
 /// Decodes one frame. Trailing bytes after the header of a frame without a body are ignored, so
@@ -97,7 +105,11 @@ pub(in crate::remote) fn decode(mut bytes: Bytes) -> Result<Frame<Packet>, Frame
         postcard::take_from_bytes(&bytes).map_err(FrameDecodeError::InvalidHeader)?;
 
     Ok(match wire_frame {
-        WireFrame::Hello(hello) => Frame::Hello(hello.try_into()?),
+        WireFrame::Hello(hello) => {
+            let mut hello = Hello::try_from(hello)?;
+            hello.identity.system = decode_system(rest)?.map(Arc::from);
+            Frame::Hello(hello)
+        }
         WireFrame::Refused(refusal) => Frame::Refused(refusal.try_into()?),
         WireFrame::Packet(header) => {
             let header_len = bytes.len() - rest.len();
@@ -111,11 +123,23 @@ pub(in crate::remote) fn decode(mut bytes: Bytes) -> Result<Frame<Packet>, Frame
     })
 }
 
+/// Decodes the field that follows a [`WireHello`]. It is not part of that, because a node without a
+/// system to announce omits it, as do those of an earlier release.
+fn decode_system(bytes: &[u8]) -> Result<Option<&str>, FrameDecodeError> {
+    if bytes.is_empty() {
+        return Ok(None);
+    }
+
+    let (system, _) = postcard::take_from_bytes(bytes).map_err(FrameDecodeError::InvalidHeader)?;
+    Ok(system)
+}
+
 impl<'a> From<&'a Hello> for WireHello<'a> {
     fn from(hello: &'a Hello) -> Self {
         let NodeIdentity {
             versions,
             cluster,
+            system: _,
             name,
             generation,
         } = &hello.identity;
@@ -142,6 +166,7 @@ impl TryFrom<WireHello<'_>> for Hello {
         let identity = NodeIdentity {
             versions: hello.versions.into(),
             cluster: hello.cluster.into(),
+            system: None,
             name: hello
                 .name
                 .parse()
@@ -173,6 +198,9 @@ impl<'a> From<&'a HandshakeRefusal> for WireRefusal<'a> {
             HandshakeRefusal::CertificateMismatch(name) => Self::CertificateMismatch(name.as_str()),
             HandshakeRefusal::TooManyPeers => Self::TooManyPeers,
             HandshakeRefusal::DuplicateName(duplicate) => Self::DuplicateName(duplicate.clone()),
+            HandshakeRefusal::SystemMismatch([first, second]) => {
+                Self::SystemMismatch(first, second)
+            }
         }
     }
 }
@@ -196,6 +224,9 @@ impl TryFrom<WireRefusal<'_>> for HandshakeRefusal {
             }
             WireRefusal::TooManyPeers => Self::TooManyPeers,
             WireRefusal::DuplicateName(duplicate) => Self::DuplicateName(duplicate),
+            WireRefusal::SystemMismatch(first, second) => {
+                Self::SystemMismatch([first, second].map(Arc::from))
+            }
         })
     }
 }

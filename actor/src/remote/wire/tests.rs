@@ -28,6 +28,7 @@ fn hello() -> Hello {
                 newest: 1,
             },
             cluster: "shop".into(),
+            system: None,
             name: "shop-1".parse().expect("valid node name"),
             generation: NodeGeneration::new(1_000, 0, 7),
         },
@@ -37,6 +38,12 @@ fn hello() -> Hello {
             ack_seq: 128,
         }),
     }
+}
+
+fn hello_with_system() -> Hello {
+    let mut hello = hello();
+    hello.identity.system = Some("bank".into());
+    hello
 }
 
 /// Returns an encoded batch of two messages, each with `metadata`.
@@ -82,6 +89,7 @@ fn sample_frames() -> Vec<(&'static str, Frame<Packet>)> {
 
     vec![
         ("hello", Frame::Hello(hello())),
+        ("hello with a system", Frame::Hello(hello_with_system())),
         (
             "refused",
             Frame::Refused(HandshakeRefusal::SameName(hello().identity.name)),
@@ -137,9 +145,13 @@ fn encoded_frames_match_wire_documentation() {
 
 #[test]
 fn trailing_bytes_from_newer_version_are_ignored() {
-    let mut bytes = encode_frame(&Frame::Hello(hello())).to_vec();
-    bytes.extend([1, 2, 3]);
-    assert_eq!(decode(bytes.into()), Ok(Frame::Hello(hello())));
+    // A version with further fields cannot omit the system, and sends 0 if it has none.
+    for (hello, trailer) in [(hello(), [0, 2, 3]), (hello_with_system(), [1, 2, 3])] {
+        let frame = Frame::Hello(hello);
+        let mut bytes = encode_frame(&frame).to_vec();
+        bytes.extend(trailer);
+        assert_eq!(decode(bytes.into()), Ok(frame));
+    }
 }
 
 #[test]

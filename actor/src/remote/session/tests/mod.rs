@@ -118,6 +118,7 @@ fn identity(name: &str) -> NodeIdentity {
             newest: 2,
         },
         cluster: "shop".into(),
+        system: None,
         name: name.parse().expect("valid node name"),
         generation: NodeGeneration::new(1, 0, name.len() as u64),
     }
