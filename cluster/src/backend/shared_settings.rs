@@ -9,6 +9,7 @@
 //! data directory tells it from the first node of a new cluster.
 
 use std::io::ErrorKind::{NotADirectory, NotFound};
+use std::io::Write;
 use std::path::Path;
 use std::{fs, io};
 
@@ -76,7 +77,7 @@ pub(super) fn check_data_dir(config: &Config) -> Result<(), ClusterError> {
     compare(&own, &recorded, "at the last start", &remedy)?;
 
     if recorded != own {
-        fs::write(&path, own).map_err(|error| unusable(&path, &error))?;
+        write(&path, &own).map_err(|error| unusable(&path, &error))?;
     }
 
     Ok(())
@@ -108,7 +109,7 @@ pub(super) fn record_etcd_cluster(config: &Config) {
 
     let created = super::storage::create_data_dir(&config.data_dir);
     // The node works without a disk, so this must not stop it.
-    if let Err(error) = created.and_then(|()| fs::write(&path, own)) {
+    if let Err(error) = created.and_then(|()| write(&path, &own)) {
         let error = unusable(&path, &error);
         tracing::warn!(%error, "a change of `cluster.name` or `etcd.prefix` will not be refused");
     }
@@ -132,6 +133,16 @@ fn read(path: &Path) -> Result<String, ClusterError> {
         Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(String::new()),
         Err(error) => Err(unusable(path, &error)),
     }
+}
+
+/// Replaces the contents of the file. On Unix, only its owner can access a new one.
+fn write(path: &Path, contents: &str) -> io::Result<()> {
+    let mut options = fs::OpenOptions::new();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+
+    let mut file = options.write(true).create(true).truncate(true).open(path)?;
+    file.write_all(contents.as_bytes())
 }
 
 fn unusable(path: &Path, error: &io::Error) -> ClusterError {

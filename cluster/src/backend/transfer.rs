@@ -1,7 +1,7 @@
 //! Finds the data that a configuration names, for an export or an import. It blocks the thread.
 
 use std::fs::{self, File};
-use std::io::Seek;
+use std::io::{self, Seek};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf, absolute};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use greenroom_protocols::journal::{
     FileStorage, MemoryDisk, MemoryStorage, RecordKey, Storage, StorageError,
 };
 use greenroom_protocols::replicated_log::NodeName;
-use tempfile::NamedTempFile;
+use tempfile::{NamedTempFile, TempDir};
 
 use super::data_location::{self, EMBEDDED};
 use super::storage::{
@@ -39,6 +39,8 @@ const ALL_RECORDS: std::ops::RangeInclusive<RecordKey> = RecordKey {
 /// How long a running voter may take to accept a connection.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
+const FILE_EXISTS: &str = "the file exists; delete it, or choose another name";
+
 type Progress<'a> = &'a dyn Fn(TransferProgress<'_>);
 
 pub(crate) fn export(
@@ -49,7 +51,7 @@ pub(crate) fn export(
 ) -> Result<Transfer, Failure> {
     check(config)?;
     if path.symlink_metadata().is_ok() {
-        return Err("the file exists; delete it, or choose another name".into());
+        return Err(FILE_EXISTS.into());
     }
 
     #[allow(
@@ -93,10 +95,7 @@ pub(crate) fn export(
 
     let path = absolute(path)?;
     let parent = path.parent().unwrap_or(&path);
-    let scratch = private_files::temporary_directory()
-        .prefix("export-")
-        .suffix(".partial")
-        .tempdir_in(parent)?;
+    let scratch = scratch_dir(parent, "export-")?;
     export.scratch = scratch.path().to_owned();
 
     let mut file = NamedTempFile::new_in(&scratch)?;
@@ -105,13 +104,25 @@ pub(crate) fn export(
     file.rewind()?;
 
     let summary = verify(&mut file, progress)?;
-    file.persist_noclobber(&path)?;
+
+    // The file may have appeared during the export.
+    file.persist_noclobber(&path)
+        .map_err(|failed| match failed.error.kind() {
+            io::ErrorKind::AlreadyExists => Failure::message(FILE_EXISTS),
+            _ => Failure::from(failed.error),
+        })?;
 
     if cfg!(unix) {
         File::open(parent)?.sync_all()?;
     }
 
     Ok(summary)
+}
+
+/// Creates a temporary directory in `parent`. On Unix, only its owner can access it.
+fn scratch_dir(parent: &Path, prefix: &str) -> io::Result<TempDir> {
+    let mut builder = private_files::temporary_directory();
+    builder.prefix(prefix).suffix(".partial").tempdir_in(parent)
 }
 
 /// Checks only the settings that matter here, because others may need features or files.
@@ -281,7 +292,7 @@ fn open_destination(config: &Config, path: &Path) -> Result<FileStorage, Failure
                 }
 
                 // It is moved aside in one step, because a partly deleted one could look complete.
-                let removed = tempfile::tempdir_in(&config.data_dir)?;
+                let removed = scratch_dir(&config.data_dir, "import-")?;
                 fs::rename(path, removed.path().join(REPLICATED_DIR))?;
             } else if !storage.read(ALL_RECORDS, 0)?.is_empty() {
                 let reason = format!(

@@ -36,6 +36,55 @@ async fn only_a_new_data_directory_is_made_private() {
     );
 }
 
+#[cfg(unix)]
+#[tokio::test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
+async fn settings_and_exports_are_private_and_an_export_replaces_no_file() {
+    use std::os::unix::fs::PermissionsExt;
+    use std::path::Path;
+
+    use greenroom::testkit::MemoryNetwork;
+    use greenroom_cluster::backup::TransferProgress;
+
+    let mode = |path: &Path| path.metadata().unwrap().permissions().mode() & 0o777;
+    let dir = TempDir::new().unwrap();
+
+    let builder = || Cluster::builder().data_dir(dir.path().join("data"));
+    let node = start(builder()).await;
+    add(&counters(&node).await, "visits", 1).await;
+    stop(&node).await;
+
+    let exports = dir.path().join("exports");
+    fs::create_dir(&exports).unwrap();
+    let finished = exports.join("finished");
+    let exported = builder().export(&finished, Vec::new(), |_| {}).await;
+    exported.unwrap();
+    assert_eq!(mode(&finished), 0o600);
+    fs::remove_file(finished).unwrap();
+
+    // Another program creates the file while the export is running.
+    let file = exports.join("contested");
+    let contested = file.clone();
+    let interfere = move |_: TransferProgress<'_>| {
+        if !contested.exists() {
+            let scratch = fs::read_dir(&exports).unwrap().next().unwrap().unwrap();
+            assert_eq!(mode(&scratch.path()), 0o700);
+            fs::write(&contested, "precious").unwrap();
+        }
+    };
+
+    let exported = builder().export(&file, Vec::new(), interfere).await;
+    assert_contains(&exported.unwrap_err().to_string(), &["the file exists"]);
+    assert_eq!(fs::read_to_string(&file).unwrap(), "precious");
+
+    let network = MemoryNetwork::default();
+    let voters = [("n1", "n1:7000"), ("n2", "n2:7000"), ("n3", "n3:7000")];
+    let voter = Cluster::builder().voters(voters).node_name("n1");
+    let voter = voter.configure_node(move |node| node.with_network(&network));
+    stop(&start(voter.data_dir(dir.path())).await).await;
+    assert_eq!(mode(&dir.path().join("shared-settings")), 0o600);
+}
+
 #[tokio::test]
 #[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn default_node_keeps_its_data_and_refuses_other_owners() {
