@@ -69,7 +69,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .iter()
         .zip(SERVICES)
         .map(async |(system, (name, step))| {
+            // Systems with different names form one cluster only under an explicit name.
             let cluster = Cluster::builder()
+                .cluster_name("shop")
                 .node_name(name)
                 .voters(voters.clone())
                 .data_dir(directory.path().join(name))

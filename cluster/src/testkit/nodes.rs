@@ -272,7 +272,9 @@ impl Nodes {
         let host = &self.hosts[node];
         let network = self.world.network().clone();
         let [replicated, local] = host.disks.each_ref().map(MemoryStorage::with_disk);
+        // The system of each node has the node's name, so the cluster needs an explicit one.
         let mut builder = Cluster::builder()
+            .cluster_name("greenroom")
             .voters(voters)
             .node_name(&host.name)
             .cluster_id(self.cluster_id.get())

@@ -80,7 +80,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             .node_name(name)
             .voters(voters.clone())
             .data_dir(directory.path().join(name))
-            .start(&System::new(name))
+            .start(&System::new("bank"))
             .await?;
         nodes.push(node);
     }

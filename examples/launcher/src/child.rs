@@ -77,6 +77,7 @@ pub async fn start_node(spec: &NodeSpec) -> Result<Cluster, Box<dyn Error>> {
 
     let links = spec.address_map();
     let cluster = Cluster::builder()
+        .cluster_name("example")
         .node_name(&name)
         .listen(spec.listen_address.as_str())
         .advertise(address(&name))

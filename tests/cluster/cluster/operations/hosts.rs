@@ -153,6 +153,7 @@ impl Hosts {
         let previous = state.previous_generation;
         let replicas = MemoryStorage::with_disk(&state.disk);
         let builder = Cluster::builder()
+            .cluster_name("greenroom")
             .voters(voters)
             .node_name(node)
             .listen(listen)
