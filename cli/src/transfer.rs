@@ -95,13 +95,16 @@ impl Import {
 impl RaiseClusterId {
     pub(crate) async fn run(self, output: &Output) -> Result<()> {
         let id = self.id;
-        self.service.builder().raise_cluster_id(id).await?;
+        let spinner = output.progress("checking that no node is running".to_owned(), None);
+        let database = self.service.builder().raise_cluster_id_boxed(id).await?;
+        drop(spinner);
 
-        output.print(&json!({ "cluster_id": id }), || {
+        output.print(&json!({ "cluster_id": id, "database": database }), || {
             format!(
-                "The cluster has the ID {id}. Start the nodes. Their work is paused until you run \
-                 `greenroom tasks resume`. Keep clients out until then, because a lost request \
-                 that is repeated can have its effects a second time."
+                "The cluster in {} has the ID {id}. Start the nodes. Their work is paused until \
+                 you run `greenroom tasks resume`. Keep clients out until then, because a lost \
+                 request that is repeated can have its effects a second time.",
+                printable(&database)
             )
         })
     }

@@ -131,6 +131,10 @@ impl ClusterBuilder {
     }
 
     /// Sets `cluster.name`. Nodes of different clusters refuse to connect. Default: `greenroom`.
+    ///
+    /// Without this key, the data belongs to the [name](System::name) of the first system that
+    /// opens it, and a system with another name is refused. Set it, even to `greenroom`, if the
+    /// systems of one cluster have different names.
     pub fn cluster_name(mut self, name: impl Into<String>) -> Self {
         self.config.cluster_name = name.into();
         self.set_by("cluster.name", "cluster_name")
@@ -314,8 +318,9 @@ impl ClusterBuilder {
     /// Returns [`ClusterError::Config`] or [`ClusterError::Read`] if a setting is invalid, the
     /// address cannot be bound, or the data directory is unusable, belongs to another node, or
     /// stays in use for 10 s, or the database or etcd cannot be reached or knows a running node of
-    /// the same name. Returns [`ClusterError::Corrupt`] if a file in the data directory is
-    /// damaged. Shut `system` down afterwards, to release the port and the files.
+    /// the same name, or the data belongs to [another system](Self::cluster_name). Returns
+    /// [`ClusterError::Corrupt`] if a file in the data directory is damaged. Shut `system` down
+    /// afterwards, to release the port and the files.
     ///
     /// # Cancel safety
     ///
@@ -330,6 +335,7 @@ impl ClusterBuilder {
         }
 
         self.config.apply_backend_defaults();
+        self.config.apply_system_name(system.name());
         let origins = self.config.origins.clone();
         self.start_node(system)
             .await
@@ -340,36 +346,42 @@ impl ClusterBuilder {
     /// has lost commits. `greenroom raise-cluster-id` calls it.
     ///
     /// `id` must be higher than that of every earlier recovery, including those after the backup.
-    /// Running nodes stop. Nodes that start issue higher fencing tokens than any lost one, and
-    /// pause tasks, timers and sagas until they are resumed. See
-    /// `docs/cluster/postgres.md#restores`.
+    /// Stop all nodes first. If one has not left the cluster, this waits for its
+    /// `postgres.lease_ttl`, to see whether it still runs. Nodes that start afterwards issue higher
+    /// fencing tokens than any lost one, and pause tasks, timers and sagas until they are resumed.
+    /// See `docs/cluster/postgres.md#restores`.
     ///
     /// ```no_run
     /// # async fn demo() -> Result<(), greenroom::cluster::ClusterError> {
-    /// let settings = greenroom::cluster::Cluster::builder().env(std::env::vars_os());
-    /// settings.raise_cluster_id(1).await?;
+    /// greenroom::cluster::Cluster::builder().raise_cluster_id(1).await?;
     /// # Ok(()) }
     /// ```
     ///
     /// # Errors
     ///
     /// Returns [`ClusterError::Config`] if the settings are not those of such a cluster, the
-    /// database is unavailable for 30 s, or its ID is not below `id`.
+    /// database is unavailable for 30 s, a node is running, or the ID is not below `id`.
     ///
     /// # Cancel safety
     ///
     /// If cancelled, the ID may have been raised.
     #[cfg(feature = "postgres")]
     pub async fn raise_cluster_id(self, id: u8) -> Result<(), ClusterError> {
-        self.with_process_env().raise_cluster_id_boxed(id).await
+        self.raise_cluster_id_boxed(id).await.map(drop)
     }
 
+    /// Also returns which database it has changed, for the command to print.
     #[cfg(feature = "postgres")]
-    fn raise_cluster_id_boxed(self, id: u8) -> BoxFuture<'static, Result<(), ClusterError>> {
+    #[doc(hidden)]
+    pub fn raise_cluster_id_boxed(
+        self,
+        id: u8,
+    ) -> BoxFuture<'static, Result<String, ClusterError>> {
         Box::pin(async move {
-            match self.error {
+            let settings = self.with_process_env();
+            match settings.error {
                 Some(error) => Err(error),
-                None => crate::backend::raise_cluster_id(&self.config, id).await,
+                None => crate::backend::raise_cluster_id(&settings.config, id).await,
             }
         })
     }
@@ -386,7 +398,7 @@ impl ClusterBuilder {
                 abandoned_data::check_directory(&config)?;
             }
             #[cfg(feature = "postgres")]
-            abandoned_data::check_schema(&config, system).await?;
+            abandoned_data::check_database(&config, system.name()).await?;
 
             let preparation = Preparation::new(&mut config).await?;
             let topology = Topology::new(&config)?;
@@ -478,6 +490,10 @@ fn node_builder(config: &Config, topology: &Topology, tls: Option<&TlsIdentity>)
         .cluster_name(cluster_name)
         // Gossip decides for all nodes which members are down.
         .down_after(Duration::MAX);
+
+    if let Some(name) = &config.system_name {
+        node = node.system_name(name);
+    }
 
     if let Some(identity) = tls {
         node = node.tls(identity.clone());

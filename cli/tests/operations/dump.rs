@@ -107,7 +107,7 @@ async fn new_sagas_do_not_reuse_the_keys_of_those_that_a_restore_has_lost() {
 
     // A node with a wrong ID must not use that ID up.
     let stray_dir = TempDir::new().unwrap();
-    let system = System::new("stray");
+    let system = System::new("shop");
     let stray = sole_voter().data_dir(stray_dir.path()).postgres(&url);
     drop(stray.cluster_id(9).start(&system).await);
     drop(system.shutdown().await);
@@ -153,9 +153,12 @@ async fn one_command_accepts_the_restored_database_of_a_cluster_on_postgres_alon
     let cli = Cli::default().env("GREENROOM__POSTGRES__URL", &url);
     cli.fails("raise-cluster-id 0", &["give a higher one"])
         .await;
-    cli.ok("raise-cluster-id 1").await;
+    let location = "the schema \"greenroom_greenroom\" of the database \"postgres\" at /";
+    assert_contains(&cli.ok("raise-cluster-id 1").await, &[location, ":5432"]);
 
     rig.start(&["n1"]).await;
+    cli.fails("raise-cluster-id 2", &[location, "n1 is running"])
+        .await;
     assert_eq!(rig.increment("n1", "visits", "new").await, 2);
 
     let (_, metrics) = rig.get("n1", "/metrics").await;

@@ -7,9 +7,6 @@
 use std::fs::canonicalize;
 use std::path::Path;
 
-#[cfg(feature = "postgres")]
-use greenroom::System;
-
 use super::storage::REPLICATED_DIR;
 use crate::config::{BackendKind, Config, Reading};
 use crate::error::ClusterError;
@@ -56,7 +53,7 @@ pub(crate) fn check_directory(config: &Config) -> Result<(), ClusterError> {
 
 /// Like [`check_directory`], for the schema in PostgreSQL.
 #[cfg(feature = "postgres")]
-pub(crate) async fn check_schema(config: &Config, system: &System) -> Result<(), ClusterError> {
+pub(crate) async fn check_database(config: &Config, system: &str) -> Result<(), ClusterError> {
     let name = literal_name(config);
     let has_database = config.uses_postgres() && !is_by_default(config, config.postgres.key());
     if name == config.cluster_name || !has_database {

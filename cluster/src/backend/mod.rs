@@ -35,6 +35,7 @@ mod registered_peer;
 mod services;
 mod shared_settings;
 pub(crate) mod storage;
+mod system_name;
 pub(crate) mod transfer;
 mod voters;
 

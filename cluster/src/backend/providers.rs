@@ -103,7 +103,7 @@ impl Preparation {
         if config.backend() == BackendKind::Postgres {
             preparation.postgres = Some(Prepared::new(config).await?);
         } else {
-            postgres::check_kind(config).await?;
+            postgres::check_schema(config).await?;
         }
         Ok(preparation)
     }
@@ -125,7 +125,7 @@ impl Preparation {
 
 impl Providers {
     /// Opens the files, or the `custom` storage, and connects to etcd and PostgreSQL. Refuses data
-    /// that belongs to another node or cluster.
+    /// that belongs to another node, cluster or system.
     pub(crate) async fn open(
         local: &LocalNode,
         config: &Config,
@@ -179,6 +179,7 @@ impl Providers {
         match &mut self.logs {
             Logs::Raft(raft) => {
                 self.data.claim_location(&self.stores.replicated).await?;
+                self.stores.record_system(config).await?;
                 raft.start_discovery(config, membership).await?;
             }
             #[cfg(any(feature = "etcd", feature = "postgres"))]

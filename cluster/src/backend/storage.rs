@@ -21,6 +21,7 @@ use greenroom_protocols::replicated_log::NodeName;
 use greenroom_resilience::unstable::WarningLimiter;
 use tokio::task::spawn_blocking;
 
+use super::system_name::{self, Place};
 use crate::bootstrap::BOOTSTRAP_JOURNAL;
 use crate::config::Config;
 use crate::error::ClusterError;
@@ -46,6 +47,11 @@ const OWNER_KEYSPACE: u8 = u8::MAX;
 /// The records in [`OWNER_KEYSPACE`] that hold the journal's name and its owner.
 const NAME_INDEX: u64 = 0;
 const OWNER_INDEX: u64 = 1;
+
+/// The record of the [`system_name`]. It is in the journal [`CLUSTER_NAME`], so that every release
+/// backs it up and omits it from an export, as it does with that name.
+const SYSTEM_KEYSPACE: u8 = 0;
+const SYSTEM_INDEX: u64 = 0;
 
 /// How long to wait for a previous process, which may still be exiting, to release a file.
 const FILE_LOCK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -233,6 +239,7 @@ impl Stores {
 
     /// Records the settings that must never change, or checks them against the recorded ones.
     pub(crate) async fn claim(&self, node: &str, config: &Config) -> Result<(), ClusterError> {
+        self.check_system(config).await?;
         let cluster = config.cluster_name.as_str();
 
         // A store with an owner goes first, so that a refused node does not claim the other one.
@@ -288,6 +295,51 @@ impl Stores {
             )),
         }
     }
+
+    /// Refuses a node without a cluster name if either store belongs to another system.
+    async fn check_system(&self, config: &Config) -> Result<(), ClusterError> {
+        let Some(own) = &config.system_name else {
+            return Ok(());
+        };
+
+        for store in [&self.replicated, &self.local] {
+            let recorded = recorded_system(store).await?;
+            system_name::compare(own, recorded.as_deref(), Place::DataDir(&config.data_dir))?;
+        }
+        Ok(())
+    }
+
+    /// Records the system of a node without a cluster name, which [`claim`](Self::claim) has
+    /// accepted. No other process can have opened the stores since.
+    pub(super) async fn record_system(&self, config: &Config) -> Result<(), ClusterError> {
+        let Some(own) = &config.system_name else {
+            return Ok(());
+        };
+
+        let local = (!config.uses_postgres()).then_some(&self.local);
+        for store in local.into_iter().chain([&self.replicated]) {
+            if recorded_system(store).await?.is_some() {
+                continue;
+            }
+
+            let mut batch = WriteBatch::default();
+            batch.put(SYSTEM_KEYSPACE, SYSTEM_INDEX, own.clone().into_bytes());
+            let written = store.journal(CLUSTER_NAME).write(batch).await;
+            written.map_err(|error| ClusterError::start("the journals", error))?;
+        }
+        Ok(())
+    }
+}
+
+async fn recorded_system(store: &JournalStore) -> Result<Option<String>, ClusterError> {
+    let journal = store.journal(CLUSTER_NAME);
+    let records = journal.read(SYSTEM_KEYSPACE, SYSTEM_INDEX..=SYSTEM_INDEX);
+    let mut records = records
+        .await
+        .map_err(|error| ClusterError::start("the journals", error))?;
+
+    let record = records.pop();
+    Ok(record.map(|(_, name)| String::from_utf8_lossy(&name).into_owned()))
 }
 
 /// Replaces the node name and the cluster ID that [`Stores::claim`] has recorded in `store`.

@@ -59,6 +59,8 @@ impl BackendKind {
 pub(crate) struct Config {
     pub(crate) admin: AdminConfig,
     pub(crate) cluster_name: String,
+    /// The name of a starting node's system, unless a source has set `cluster_name`.
+    pub(crate) system_name: Option<String>,
     pub(crate) cluster_id: u8,
     pub(crate) secret: Option<Password>,
     pub(crate) voters: Vec<(String, String)>,
@@ -104,6 +106,7 @@ impl Default for Config {
         Self {
             admin: AdminConfig::default(),
             cluster_name: "greenroom".to_owned(),
+            system_name: None,
             cluster_id: 0,
             secret: None,
             voters: Vec::new(),
@@ -177,6 +180,14 @@ impl Config {
         if self.backend() == BackendKind::Postgres && !is_set {
             let lease = self.postgres.lease_ttl * 5 / 2;
             self.sharding = self.sharding.clone().lease_duration(lease);
+        }
+    }
+
+    /// Lets the name of the node's system identify its service, unless a source has named the
+    /// cluster. Call it once all sources have been applied.
+    pub(crate) fn apply_system_name(&mut self, name: &str) {
+        if !self.origins.has("cluster.name") {
+            self.system_name = Some(name.to_owned());
         }
     }
 

@@ -429,9 +429,9 @@ impl Catalog {
             PostgresEntityStore::SCHEMA_SQL,
             PostgresStorage::SCHEMA_SQL,
             PostgresLogStore::SCHEMA_SQL,
+            greenroom_protocols::internal::OWNERS_SCHEMA_SQL,
             ClusterTables::SCHEMA_SQL,
             placement::SCHEMA_SQL,
-            greenroom_protocols::internal::OWNERS_SCHEMA_SQL,
         ];
         let tables = tables.join(";");
 

@@ -15,7 +15,7 @@ use futures::future::BoxFuture;
 use greenroom_protocols::internal::placement::{ACTIVE, RECEIVING, Record};
 use greenroom_protocols::internal::retry;
 use greenroom_protocols::postgres::{Postgres, PostgresError, ShardRange};
-use greenroom_protocols::replicated_log::external::ClusterState;
+use greenroom_protocols::replicated_log::external::{ClusterState, ClusterTables};
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
@@ -422,6 +422,7 @@ async fn list_rows(source: &Side, shards: ShardRange) -> Result<Vec<Rows>, Postg
 
     if shards.first() == 0 {
         list.extend([
+            rows("greenroom_owners", "name", "0", ClusterTables::SYSTEM_ROW),
             rows("greenroom_logs", "log", "0", "true"),
             rows(
                 "greenroom_log_entries",

@@ -209,6 +209,28 @@ impl Connector {
     }
 }
 
+impl Postgres {
+    /// Names the schema, the database and its servers for an operator, without any credential.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn location(&self) -> String {
+        let config = &self.config;
+        let server = |host| format!("{}:{}", host_name(config, host), port(config, host));
+        let servers = Vec::from_iter((0..config.get_hosts().len()).map(server)).join(",");
+
+        // The server's default is the database that is named like the role.
+        let database = match config.get_dbname().or_else(|| config.get_user()) {
+            Some(name) => format!("the database {name:?} at {servers}"),
+            None => format!("the default database at {servers}"),
+        };
+
+        match &self.schema {
+            Some(schema) => format!("the schema {schema} of {database}"),
+            None => database,
+        }
+    }
+}
+
 fn is_full(error: &PostgresError) -> bool {
     error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS)
 }

@@ -373,6 +373,44 @@ async fn mutual_tls_works_and_dead_endpoints_are_skipped() {
     stop(&cluster).await;
 }
 
+#[tokio::test]
+#[ignore = "requires etcd"]
+async fn errors_and_debug_output_have_no_credentials() {
+    const PASSWORD: &str = "correct-horse";
+
+    let etcd = Server::start();
+    let dir = TempDir::new().unwrap();
+    let issued = TestCa::new().unwrap().issue("n1").unwrap();
+    let write = |name: &str, text: &str| {
+        fs::write(dir.path().join(name), text).unwrap();
+        format!("etcd.{name} = '{}'\n", dir.path().join(name).display())
+    };
+
+    let key_on_one_line = [
+        write("ca", &issued.ca_certificate),
+        write("certificate", &issued.certificate),
+        write("key", &issued.key.replace('\n', " ")),
+    ];
+    let account = format!("etcd = {{ user = 'shop', password = '{PASSWORD}' }}");
+    let url_with = |start: &str| [etcd.url().replace("http://", start)];
+
+    let builders = [
+        node(&etcd, "n1").toml(&account),
+        node(&etcd, "n1").etcd(url_with(&format!("http://shop:{PASSWORD}@"))),
+        node(&etcd, "n1")
+            .etcd(url_with("https://"))
+            .toml(&key_on_one_line.concat()),
+    ];
+    let outputs = builders.map(async |builder| format!("{builder:?}") + &refusal(builder).await);
+
+    let key_line = issued.key.lines().nth(1).unwrap();
+    for output in join_all(outputs).await {
+        assert!(!output.contains(PASSWORD), "{output}");
+        assert!(!output.contains(key_line), "{output}");
+        assert!(!output.contains("45, 45, 45"), "the bytes of a PEM file");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires etcd"]
 async fn deleted_prefix_needs_a_new_cluster_id() {

@@ -45,6 +45,8 @@ mod settings;
 #[path = "../../cluster/cluster/shop.rs"]
 mod shop;
 #[cfg(unix)]
+mod systems;
+#[cfg(unix)]
 mod takeover;
 mod traces;
 #[cfg(unix)]

@@ -7,6 +7,7 @@
 //! | Key | Value |
 //! | --- | --- |
 //! | `settings` | The format, and what all nodes must share. Running nodes stop if it changes. |
+//! | `system` | The name of the first system that had no `cluster.name`, if any. |
 //! | `members/NODE` | The node's address, under its lease. |
 //! | `leaders/LOG` | The name of the leader, under its lease. The revision is the term. |
 //! | `leaders/postgres/LOG` | The same for a log in PostgreSQL. |
@@ -21,5 +22,6 @@ mod log_store;
 mod session;
 mod settings;
 mod store;
+mod system_key;
 
 pub(super) use session::{has_data_of, join};

@@ -20,6 +20,7 @@ use super::client::{Client, TIMEOUT};
 use super::handover::{LeaderKeys, ObservedKey, split_by_yielding};
 use super::settings::{Joined, Settings};
 use super::store::{Etcd, NAME};
+use super::system_key;
 use crate::backend::external::{
     Candidates, Exit, LEASE_SAFETY_FACTOR, Member, Round, Session, delay_start,
 };
@@ -69,15 +70,10 @@ pub(in crate::backend) async fn join(
     config: &Config,
 ) -> Result<Arc<Member>, ClusterError> {
     let client = Arc::new(Client::new(&config.etcd, &config.cluster_name)?);
-    let settings = Settings {
-        shard_count: config.sharding.values().shard_count,
-        cluster_id: config.cluster_id,
-        has_lost_data: false,
-    };
 
     let mut outage = None;
     let joined = loop {
-        match settings.join(&client).await {
+        match admit(&client, config).await {
             Ok(joined) => break joined?,
             Err(error) => delay_start::<EtcdSession>(local, &error, &mut outage).await?,
         }
@@ -102,6 +98,29 @@ pub(in crate::backend) async fn join(
     };
 
     Member::join(local, etcd, candidates, session).await
+}
+
+/// Stores the system and the settings of the node, or checks them against the stored ones. Only
+/// retry an outer error.
+async fn admit(
+    client: &Client,
+    config: &Config,
+) -> Result<Result<Joined, ClusterError>, StoreError> {
+    // First, because a higher cluster ID in the settings would stop the owner's nodes.
+    if let Err(refusal) = system_key::check(client, config).await? {
+        return Ok(Err(refusal));
+    }
+
+    let settings = Settings {
+        shard_count: config.sharding.values().shard_count,
+        cluster_id: config.cluster_id,
+        has_lost_data: false,
+    };
+
+    match settings.join(client).await? {
+        Ok(joined) => Ok(system_key::claim(client, config).await?.map(|()| joined)),
+        Err(refusal) => Ok(Err(refusal)),
+    }
 }
 
 /// Returns whether `etcd` has a cluster named `cluster` that this node may have been a part of.

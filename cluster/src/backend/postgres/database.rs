@@ -15,6 +15,7 @@ use greenroom_protocols::replicated_log::external::ClusterTables;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
+use crate::backend::system_name::{self, Place};
 use crate::config::{BackendKind, Config};
 use crate::error::ClusterError;
 use crate::node::{EntityWrites, Registry};
@@ -25,6 +26,9 @@ const SCHEMA_PREFIX: &str = "greenroom_";
 
 /// The longest cluster name, because PostgreSQL truncates identifiers to 63 bytes.
 const MAX_CLUSTER_NAME_LEN: usize = 63 - SCHEMA_PREFIX.len();
+
+/// How long a start waits for a database that does not respond.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The cluster's schema in one or several PostgreSQL databases.
 #[derive(Debug)]
@@ -78,6 +82,41 @@ pub(in crate::backend) fn list(
     databases.into_iter().map(select).collect()
 }
 
+/// Returns the database of shard 0.
+pub(super) fn first_database(config: &Config) -> Result<Postgres, ClusterError> {
+    let (postgres, _) = list(config)?.swap_remove(0);
+    Ok(postgres)
+}
+
+/// Limits a `call` of a starting node.
+pub(super) async fn within<T>(
+    call: impl Future<Output = Result<T, PostgresError>>,
+) -> Result<T, PostgresError> {
+    let late = |_| PostgresError::Unavailable(format!("no response within {START_TIMEOUT:?}"));
+    timeout(START_TIMEOUT, call).await.map_err(late)?
+}
+
+/// Records the system of a node without a cluster name, or refuses the node if another was first.
+async fn claim_system(config: &Config, databases: &Databases) -> Result<(), ClusterError> {
+    let Some(own) = &config.system_name else {
+        return Ok(());
+    };
+
+    // A node on Raft or etcd starts without the first of several databases. Those then keep another
+    // system out of the cluster, and a cluster with other logs cannot use the schema.
+    let postgres = databases.unsharded();
+    let is_available = postgres
+        .placement()
+        .is_some_and(|placement| placement.is_verified());
+    if !is_available {
+        return Ok(());
+    }
+
+    let owner = within(ClusterTables::claim_system(&postgres, own)).await;
+    let owner = owner.map_err(|error| explain(config, &error))?;
+    system_name::compare(own, Some(&owner), Place::Postgres(&postgres))
+}
+
 /// Adds the key and a remedy to an `error` with which a database could not be opened.
 pub(super) fn explain(config: &Config, error: &PostgresError) -> ClusterError {
     let key = config.postgres.key();
@@ -122,6 +161,7 @@ impl Database {
         };
 
         let (databases, storage) = open.await.map_err(|error| explain(config, &error))?;
+        claim_system(config, &databases).await?;
 
         let journals = JournalStore::open(system, "postgres-journals", storage)
             .await

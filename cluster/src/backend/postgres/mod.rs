@@ -18,10 +18,12 @@
 mod database;
 mod directory;
 mod preparation;
+mod recovery;
 mod session;
 mod view;
 
 pub(super) use database::{Database, list, schema};
-pub(crate) use preparation::{Prepared, raise_cluster_id};
-pub(super) use preparation::{check_kind, has_data_of};
+pub(crate) use preparation::Prepared;
+pub(super) use preparation::{check_schema, has_data_of};
+pub(crate) use recovery::raise_cluster_id;
 pub(super) use session::join;

@@ -3,23 +3,19 @@
 use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
-use std::time::Duration;
 
 use greenroom::remote::{NodeBuilder, NodeBuilderExt, NodeKey};
 use greenroom_protocols::postgres::{Postgres, PostgresError};
 use greenroom_protocols::replicated_log::external::{ClusterState, ClusterTables};
 use tokio::net::lookup_host;
-use tokio::time::timeout;
 
-use super::database::{explain, list};
+use super::database::{explain, first_database, list, schema, within};
 use super::directory::Directory;
 use crate::backend::shared_settings;
 use crate::backend::storage::REPLICATED_DIR;
+use crate::backend::system_name::{self, Place};
 use crate::config::{BackendKind, Config};
 use crate::error::ClusterError;
-
-/// How long a start waits for a database that does not respond.
-const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Addresses that are reserved for documentation, so that only a default route leads to them.
 const ELSEWHERE: [IpAddr; 2] = [
@@ -41,6 +37,9 @@ impl Prepared {
         shared_settings::check_no_replicas(config)?;
 
         let postgres = first_database(config)?;
+        let checked = check_system(config, &postgres).await;
+        checked.map_err(|error| explain(config, &error))??;
+
         let state = within(ClusterTables::inspect(&postgres)).await;
         let state = state.map_err(|error| explain(config, &error))?;
         config.cluster_id = cluster_id(config, state)?;
@@ -80,16 +79,22 @@ impl Prepared {
     }
 }
 
-/// Refuses a new node on Raft or etcd whose schema belongs to a cluster on PostgreSQL alone, before
-/// it creates files that would keep it from joining that.
-pub(in crate::backend) async fn check_kind(config: &Config) -> Result<(), ClusterError> {
+/// Refuses a new node on Raft or etcd whose schema belongs to another system, or to a cluster on
+/// PostgreSQL alone, before it creates files that would keep it from following the advice.
+pub(in crate::backend) async fn check_schema(config: &Config) -> Result<(), ClusterError> {
     if !config.uses_postgres() || config.data_dir.join(REPLICATED_DIR).exists() {
         return Ok(());
     }
 
-    match within(ClusterTables::inspect(&first_database(config)?)).await {
+    // Opening the databases reports any other error.
+    let postgres = first_database(config)?;
+    let Ok(checked) = check_system(config, &postgres).await else {
+        return Ok(());
+    };
+    checked?;
+
+    match within(ClusterTables::inspect(&postgres)).await {
         Err(error @ PostgresError::Mismatch(_)) => Err(explain(config, &error)),
-        // Opening the databases reports any other error.
         _ => Ok(()),
     }
 }
@@ -98,41 +103,39 @@ pub(in crate::backend) async fn check_kind(config: &Config) -> Result<(), Cluste
 pub(in crate::backend) async fn has_data_of(
     config: &Config,
     cluster: &str,
-    system: &greenroom::System,
+    system: &str,
 ) -> Result<bool, ClusterError> {
-    let _ = system;
-    let postgres = first_database(config)?.schema(&super::schema(cluster));
-    match within(ClusterTables::inspect(&postgres)).await {
-        Ok(state) => Ok(state.is_some()),
-        Err(PostgresError::Mismatch(_)) => Ok(true),
-        Err(error) => Err(explain(config, &error)),
+    let postgres = first_database(config)?.schema(&schema(cluster));
+    let find = async {
+        let owner = ClusterTables::system(&postgres).await?;
+        if owner.is_some_and(|owner| owner != system) {
+            return Ok(false);
+        }
+        ClusterTables::has_store(&postgres).await
+    };
+
+    match within(find).await {
+        // The node can have stored nothing in a schema that its role may not use.
+        Err(error) if !error.is_transient() => Ok(false),
+        // Like the start, this goes on without the first of several databases.
+        Err(_) if config.backend() != BackendKind::Postgres && list(config)?.len() > 1 => Ok(false),
+        found => found.map_err(|error| explain(config, &error)),
     }
 }
 
-/// Raises the ID of the cluster that `config` names.
-pub(crate) async fn raise_cluster_id(config: &Config, id: u8) -> Result<(), ClusterError> {
-    config.validate_shards()?;
-    if config.backend() != BackendKind::Postgres {
-        let reason = "only a cluster on PostgreSQL alone has its ID in the database; give the \
-                      settings of its nodes, or for another cluster, raise this key on all nodes";
-        return Err(ClusterError::config("cluster.id", reason));
-    }
+/// Refuses a node without a cluster name if the schema belongs to another system. The outer error
+/// means that the database cannot be read.
+async fn check_system(
+    config: &Config,
+    postgres: &Postgres,
+) -> Result<Result<(), ClusterError>, PostgresError> {
+    let Some(own) = &config.system_name else {
+        return Ok(Ok(()));
+    };
 
-    let postgres = first_database(config)?;
-    let raised = within(ClusterTables::raise_id(&postgres, id)).await;
-    raised.map_err(|error| explain(config, &error))
-}
-
-fn first_database(config: &Config) -> Result<Postgres, ClusterError> {
-    let (postgres, _) = list(config)?.swap_remove(0);
-    Ok(postgres)
-}
-
-async fn within<T>(
-    call: impl Future<Output = Result<T, PostgresError>>,
-) -> Result<T, PostgresError> {
-    let late = |_| PostgresError::Unavailable(format!("no response within {START_TIMEOUT:?}"));
-    timeout(START_TIMEOUT, call).await.map_err(late)?
+    let recorded = within(ClusterTables::system(postgres)).await?;
+    let place = Place::Postgres(postgres);
+    Ok(system_name::compare(own, recorded.as_deref(), place))
 }
 
 /// Returns the ID with which the node joins or creates the cluster.
@@ -148,7 +151,7 @@ fn cluster_id(config: &Config, state: Option<ClusterState>) -> Result<u8, Cluste
 
     let stored = state.cluster_id;
     let problem = if state.is_restored {
-        "the database was restored from a dump"
+        "the database was restored from a dump, or is a copy of another one"
     } else if state.has_lost_data {
         "a node has found that the database has lost commits"
     } else if stored < config.cluster_id {

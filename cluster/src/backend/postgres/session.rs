@@ -127,6 +127,11 @@ impl Session for PostgresSession {
         let is_registered = own.is_some_and(|own| own.version == self.own.version);
         self.update_view(rows)?;
 
+        let was_registering = self.request.known.is_some();
+        if was_registering {
+            self.store.tables.record_database(self.own.ttl / 2).await?;
+        }
+
         let store = Arc::clone(&self.store);
         let mut view = store.directory.view.lock();
         if !is_registered {

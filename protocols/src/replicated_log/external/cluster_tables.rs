@@ -29,10 +29,26 @@ const ROUND_SQL: &str = "
     SELECT * FROM greenroom_round_v1($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14,
         $15, $16, $17, $18, $19, $20, $21, $22, $23)";
 
+/// A copy by `CREATE DATABASE ... TEMPLATE` differs only in the OID of the database. A failover and
+/// a rename keep that. So does `pg_upgrade` since PostgreSQL 15, and it changes the server's ID.
 const SELECT_STATE: &str = "
     SELECT cluster_id, has_lost_data,
-        (SELECT is_restored FROM greenroom_restore) IS NOT FALSE AS is_restored
+        (SELECT is_restored FROM greenroom_restore) IS NOT FALSE OR EXISTS (
+            SELECT FROM greenroom_owners AS recorded, greenroom_origin, pg_database
+            WHERE recorded.name = 'database' AND datname = current_database()
+                AND recorded.sequence <> pg_database.oid::bigint
+                AND (recorded.epoch = (pg_control_system()).system_identifier
+                    OR major_version >= 15)
+        ) AS is_restored
     FROM greenroom_cluster";
+
+/// Adds the row that `cluster.sql` describes, or updates it after `pg_upgrade`.
+pub(super) const RECORD_DATABASE_SQL: &str = "
+    INSERT INTO greenroom_owners AS it
+        SELECT 'database', (pg_control_system()).system_identifier, oid::bigint
+        FROM pg_database WHERE datname = current_database()
+    ON CONFLICT (name) DO UPDATE SET epoch = excluded.epoch, sequence = excluded.sequence
+        WHERE it.epoch <> excluded.epoch";
 
 const RECORD_LOSS_SQL: &str = "
     WITH recorded AS (
@@ -69,7 +85,8 @@ pub struct ClusterState {
     pub cluster_id: u8,
     /// Whether a node has found under this ID that acknowledged commits are missing.
     pub has_lost_data: bool,
-    /// Whether the schema was restored from a dump since this ID was set.
+    /// Whether the schema was restored from a dump or copied with its database since this ID was
+    /// set.
     pub is_restored: bool,
 }
 
@@ -216,43 +233,6 @@ impl ClusterTables {
         ClusterState::expect(&transaction, postgres.coordination).await
     }
 
-    /// Sets the cluster ID, forgets all members, and accepts the schema as it is now.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the database is unavailable, the schema has no cluster on PostgreSQL alone, or its
-    /// ID is not below `cluster_id`.
-    ///
-    /// # Cancel safety
-    ///
-    /// If cancelled, the ID may have been raised.
-    pub async fn raise_id(postgres: &Postgres, cluster_id: u8) -> Result<(), PostgresError> {
-        let Some(state) = Self::inspect(postgres).await? else {
-            let reason = "no cluster uses the database; correct the URL and `cluster.name`";
-            return Err(PostgresError::Mismatch(reason.to_owned()));
-        };
-
-        let transaction = PostgresPool::new(postgres, 1, "10s").begin().await?;
-        let raise = format!(
-            "UPDATE greenroom_cluster SET cluster_id = {cluster_id}, has_lost_data = false
-                WHERE cluster_id < {cluster_id}"
-        );
-        if transaction.execute_typed(&raise, &[]).await? == 0 {
-            return Err(PostgresError::Mismatch(format!(
-                "the cluster has the ID {}; give a higher one than it has ever had",
-                state.cluster_id
-            )));
-        }
-
-        // The leaders stay, so that their successors wait until they have stopped.
-        let reset = "
-            DELETE FROM greenroom_members;
-            DELETE FROM greenroom_origin;
-            INSERT INTO greenroom_origin SELECT 'greenroom_origin'::regclass";
-        transaction.batch_execute(reset).await?;
-        transaction.finish("COMMIT").await
-    }
-
     /// Returns the tables in the database that has shard 0 of the store `store_id`. It opens up to
     /// three connections, on first use.
     #[must_use]
@@ -275,6 +255,21 @@ impl ClusterTables {
     #[must_use]
     pub fn log(&self, name: &str) -> PostgresLogStore {
         PostgresLogStore::new(self.shared.clone(), name)
+    }
+
+    /// Records which database has the schema, so that a copy of it counts as restored. A node calls
+    /// it whenever it registers, because the schema may be from an earlier release or server.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the database is unavailable for `limit`.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the database may have been recorded.
+    pub async fn record_database(&self, limit: Duration) -> Result<(), StoreError> {
+        let record = self.rounds.query(RECORD_DATABASE_SQL, &[], limit);
+        record.await.map(drop)
     }
 
     /// Renews `own` and its leaderships, and performs `request`, in one statement that takes at

@@ -24,10 +24,14 @@ mod cluster_tables;
 pub(crate) mod conversion;
 #[cfg(feature = "postgres")]
 mod postgres;
+#[cfg(feature = "postgres")]
+mod recovery;
 mod replica;
 #[cfg(feature = "postgres")]
 mod statements;
 mod store;
+#[cfg(feature = "postgres")]
+mod system_record;
 
 pub use backend::{Election, ExternalLogExt};
 #[cfg(feature = "postgres")]

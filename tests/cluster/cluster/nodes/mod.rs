@@ -17,6 +17,7 @@ mod scaling;
 mod secret;
 mod seeds;
 mod spiffe;
+mod systems;
 mod tasks;
 mod variables;
 mod voters;

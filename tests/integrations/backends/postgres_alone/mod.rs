@@ -1,6 +1,7 @@
 //! Clusters whose whole configuration is `postgres.url`.
 
 mod components;
+mod copies;
 mod keys;
 mod refusals;
 mod restores;

@@ -1,0 +1,59 @@
+//! The key with the [`system_name`] of a cluster on etcd.
+//!
+//! Both functions accept any node that has a cluster name. Only retry their outer error.
+
+use etcd_client::{Compare, CompareOp, Txn, TxnOp};
+use greenroom_protocols::replicated_log::external::StoreError;
+
+use super::client::{Client, TIMEOUT};
+use crate::backend::system_name::{self, Place};
+use crate::config::Config;
+use crate::error::ClusterError;
+
+const KEY: &str = "system";
+
+/// Refuses the node if the cluster belongs to another system. It writes nothing.
+pub(super) async fn check(
+    client: &Client,
+    config: &Config,
+) -> Result<Result<(), ClusterError>, StoreError> {
+    let Some(own) = &config.system_name else {
+        return Ok(Ok(()));
+    };
+
+    let txn = Txn::new().and_then([TxnOp::get(client.key(KEY), None)]);
+    compare(client, own, txn).await
+}
+
+/// Records the node's system, or refuses the node if another one was first.
+pub(super) async fn claim(
+    client: &Client,
+    config: &Config,
+) -> Result<Result<(), ClusterError>, StoreError> {
+    let Some(own) = &config.system_name else {
+        return Ok(Ok(()));
+    };
+
+    let key = client.key(KEY);
+    let txn = Txn::new()
+        .when([Compare::create_revision(&*key, CompareOp::Equal, 0)])
+        .and_then([TxnOp::put(&*key, &**own, None)])
+        .or_else([TxnOp::get(&*key, None)]);
+    compare(client, own, txn).await
+}
+
+/// Runs `txn`, and compares `own` with the value that it has read, if any.
+async fn compare(
+    client: &Client,
+    own: &str,
+    txn: Txn,
+) -> Result<Result<(), ClusterError>, StoreError> {
+    let stored = client.unchecked_txn(TIMEOUT, txn).await?.next_key();
+    let recorded = stored
+        .as_ref()
+        .map(|stored| String::from_utf8_lossy(stored.value()));
+
+    let keys = client.key("");
+    let place = Place::Etcd(&keys);
+    Ok(system_name::compare(own, recorded.as_deref(), place))
+}
