@@ -19,18 +19,18 @@ CREATE TABLE IF NOT EXISTS greenroom_origin (
 INSERT INTO greenroom_origin SELECT 'greenroom_origin'::regclass
     WHERE NOT EXISTS (SELECT FROM greenroom_origin);
 
--- The server's ID and the OID of this very database, which a copy of it does not keep. It is a row of
--- an existing table, so that a node can add it to the schema of an earlier release without owning that.
-INSERT INTO greenroom_owners
-    SELECT 'database', (pg_control_system()).system_identifier, oid::bigint
-    FROM pg_database WHERE datname = current_database()
-    ON CONFLICT DO NOTHING;
-
 CREATE OR REPLACE VIEW greenroom_restore AS
     SELECT table_id <> origin.tableoid OR (
         server_id <> (pg_control_system()).system_identifier
             AND major_version = current_setting('server_version_num')::integer / 10000
     ) AS is_restored FROM greenroom_origin AS origin;
+
+-- A copy by `CREATE DATABASE ... TEMPLATE` differs only in the OID of the database. A failover and a
+-- rename keep that, and so does `pg_upgrade` to PostgreSQL 15 or later. It is a row of an existing
+-- table, so that a node can add it to the schema of an earlier release without owning that.
+INSERT INTO greenroom_owners
+    SELECT 'database', oid::bigint, 0 FROM pg_database WHERE datname = current_database()
+    ON CONFLICT DO NOTHING;
 
 -- One row for each process. `version` counts its rounds. It stands for election in `logs`, each with
 -- the health at the same position.

@@ -29,26 +29,20 @@ const ROUND_SQL: &str = "
     SELECT * FROM greenroom_round_v1($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14,
         $15, $16, $17, $18, $19, $20, $21, $22, $23)";
 
-/// A copy by `CREATE DATABASE ... TEMPLATE` differs only in the OID of the database. A failover and
-/// a rename keep that. So does `pg_upgrade` since PostgreSQL 15, and it changes the server's ID.
 const SELECT_STATE: &str = "
     SELECT cluster_id, has_lost_data,
         (SELECT is_restored FROM greenroom_restore) IS NOT FALSE OR EXISTS (
-            SELECT FROM greenroom_owners AS recorded, greenroom_origin, pg_database
-            WHERE recorded.name = 'database' AND datname = current_database()
-                AND recorded.sequence <> pg_database.oid::bigint
-                AND (recorded.epoch = (pg_control_system()).system_identifier
-                    OR major_version >= 15)
+            SELECT FROM greenroom_owners, pg_database
+            WHERE name = 'database' AND datname = current_database()
+                AND epoch <> pg_database.oid::bigint
         ) AS is_restored
     FROM greenroom_cluster";
 
-/// Adds the row that `cluster.sql` describes, or updates it after `pg_upgrade`.
+/// Adds the row that `cluster.sql` describes, unless it exists.
 pub(super) const RECORD_DATABASE_SQL: &str = "
-    INSERT INTO greenroom_owners AS it
-        SELECT 'database', (pg_control_system()).system_identifier, oid::bigint
-        FROM pg_database WHERE datname = current_database()
-    ON CONFLICT (name) DO UPDATE SET epoch = excluded.epoch, sequence = excluded.sequence
-        WHERE it.epoch <> excluded.epoch";
+    INSERT INTO greenroom_owners
+        SELECT 'database', oid::bigint, 0 FROM pg_database WHERE datname = current_database()
+        ON CONFLICT DO NOTHING";
 
 const RECORD_LOSS_SQL: &str = "
     WITH recorded AS (
@@ -258,7 +252,7 @@ impl ClusterTables {
     }
 
     /// Records which database has the schema, so that a copy of it counts as restored. A node calls
-    /// it whenever it registers, because the schema may be from an earlier release or server.
+    /// it when it registers, because the schema may be from an earlier release.
     ///
     /// # Errors
     ///

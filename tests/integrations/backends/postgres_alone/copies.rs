@@ -109,21 +109,16 @@ async fn copy_counts_as_restored_but_a_renamed_database_does_not() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL"]
-async fn upgrade_is_no_restore_even_if_it_has_changed_the_oid_of_the_database() {
+async fn upgraded_server_is_no_restore_but_a_copy_on_it_is() {
     let server = server_with_cluster().await;
 
-    // These are the records of an older server, before `pg_upgrade` preserved the OID.
-    let upgrade = "
-        UPDATE greenroom_origin SET server_id = 1, major_version = 13;
-        UPDATE greenroom_owners SET epoch = 1, sequence = 1 WHERE name = 'database'";
+    // `pg_upgrade` changes the server's ID and version, and keeps the OIDs.
+    let upgrade = "UPDATE greenroom_origin SET server_id = 1, major_version = major_version - 1";
     execute(&server, "original", upgrade);
 
-    // The first start records the new OID, and the second one compares it.
-    for count in 1..=2 {
-        assert_eq!(visit(&server, "original").await.0, count);
-    }
     copy(&server, "original", "staging");
     assert_restored(&server, "staging").await;
+    assert_eq!(visit(&server, "original").await.0, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
