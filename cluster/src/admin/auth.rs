@@ -13,6 +13,7 @@ use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use greenroom::AdminToken;
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -92,7 +93,7 @@ impl Access {
 
     fn reject(&self, client: SocketAddr) -> Response {
         if self.warnings.lock().admit().is_some() {
-            tracing::warn!(%client, "admin request without a valid token");
+            logging::warn!(%client, "admin request without a valid token");
         }
 
         let message = "the token is missing or wrong; use the one in this node's \
@@ -119,7 +120,7 @@ pub(super) async fn guard(
     let is_privileged = method != Method::GET;
 
     if is_privileged && !access.allow_writes {
-        tracing::warn!(%client, %method, uri, "admin write refused");
+        logging::warn!(%client, %method, uri, "admin write refused");
         let message = "the admin API of this node is read-only; to allow changes and backups, \
                        restart it with `admin.allow_writes = true`";
         return ApiError::new(StatusCode::FORBIDDEN, message).into_response();
@@ -127,7 +128,7 @@ pub(super) async fn guard(
 
     if is_privileged {
         // Logged first, because the handler is dropped if the client disconnects.
-        tracing::info!(%client, %method, uri, "admin write requested");
+        logging::info!(%client, %method, uri, "admin write requested");
     }
 
     let response = timeout(REQUEST_TIMEOUT, next.run(request))
@@ -139,7 +140,7 @@ pub(super) async fn guard(
 
     if is_privileged {
         let status = response.status().as_u16();
-        tracing::info!(%client, %method, uri, status, "admin write finished");
+        logging::info!(%client, %method, uri, status, "admin write finished");
     }
 
     response

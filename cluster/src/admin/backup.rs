@@ -8,6 +8,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, stream};
 use greenroom_durable::backup::BackupError;
+use greenroom_resilience::logging;
 use tokio::io::{AsyncReadExt, DuplexStream, duplex};
 use tokio::task::JoinHandle;
 
@@ -85,7 +86,7 @@ async fn next_chunk(
     let result = task.await.map_err(|error| BackupError::Io(error.into()))?;
     if let Err(error) = result {
         // The client sees only that the response was aborted.
-        tracing::warn!(error = error.to_string(), "backup failed");
+        logging::warn!(error = error.to_string(), "backup failed");
         return Err(error);
     }
 

@@ -2,6 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
+use greenroom_resilience::logging;
 
 use super::error::{ApiError, ApiResult};
 use super::responses::{NodeStatus, Role};
@@ -57,6 +58,6 @@ fn set_draining(cluster: &Cluster, is_draining: bool) {
     let was_draining = health.update(|state| std::mem::replace(&mut state.is_drained, is_draining));
     if was_draining != is_draining {
         let node = cluster.node().name();
-        tracing::info!(node, is_draining, "drain state changed");
+        logging::info!(node, is_draining, "drain state changed");
     }
 }

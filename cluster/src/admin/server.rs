@@ -12,6 +12,7 @@ use axum::middleware::from_fn_with_state;
 use greenroom::AdminToken;
 use greenroom::remote::TlsIdentity;
 use greenroom_protocols::host::Retry;
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -70,7 +71,7 @@ pub(crate) async fn start(
         let address = server.address;
         let tls = server.tls.is_some();
         cluster.registry().admin.address.get_or_init(|| address);
-        tracing::info!(%address, tls, "admin API listening");
+        logging::info!(%address, tls, "admin API listening");
 
         let serve = server.run(routes::for_clients(cluster));
         cluster.tasks().spawn("admin API", serve);
@@ -143,7 +144,7 @@ impl Server {
                     }
 
                     if warnings.admit().is_some() {
-                        tracing::warn!(%error, "admin API failed to accept a connection");
+                        logging::warn!(%error, "admin API failed to accept a connection");
                     }
 
                     retry.wait().await;
@@ -172,7 +173,7 @@ impl Server {
                     .unwrap_or_else(|elapsed| Err(elapsed.into()));
                 match result {
                     Ok(stream) => serve(stream, served, routes).await,
-                    Err(error) => tracing::debug!(%client, %error, "admin TLS handshake failed"),
+                    Err(error) => logging::debug!(%client, %error, "admin TLS handshake failed"),
                 }
             });
         }
@@ -234,7 +235,7 @@ impl Connections {
             task.abort();
             if self.warnings.admit().is_some() {
                 let client = caller.address;
-                tracing::warn!(%client, "closing an admin connection that has not sent the token");
+                logging::warn!(%client, "closing an admin connection that has not sent the token");
             }
         }
 
@@ -260,6 +261,6 @@ async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, caller: Arc<Caller>,
         .serve_connection(TokioIo::new(stream), service);
 
     if let Err(error) = connection.await {
-        tracing::debug!(%client, %error, "admin connection failed");
+        logging::debug!(%client, %error, "admin connection failed");
     }
 }

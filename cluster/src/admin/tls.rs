@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use greenroom::Failure;
 use greenroom::remote::TlsIdentity;
+use greenroom_resilience::logging;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
@@ -96,7 +97,7 @@ fn load(files: &Files, identity: &TlsIdentity) -> Result<TlsAcceptor, Failure> {
     let has_changed = identity.rotate(&TlsIdentity::from_pem(&chain, &key, ca)?)?;
     if has_changed {
         // The node's next reload finds no change, and does not log this.
-        tracing::info!(path = %files.certificate.display(), "TLS credentials reloaded");
+        logging::info!(path = %files.certificate.display(), "TLS credentials reloaded");
     }
 
     let chain = CertificateDer::pem_slice_iter(&chain).collect::<Result<_, _>>()?;

@@ -8,6 +8,7 @@ use axum::http::{Method, StatusCode};
 use futures::future::join_all;
 use greenroom::Failure;
 use greenroom_protocols::two_phase::{Decision, DecisionLog, TransactionId};
+use greenroom_resilience::logging;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -154,7 +155,7 @@ pub(super) async fn resolve(
         }
 
         let transaction = id.to_string();
-        tracing::warn!(
+        logging::warn!(
             transaction,
             ?decision,
             reason,

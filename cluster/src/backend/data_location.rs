@@ -20,6 +20,7 @@ use greenroom_durable::inspect::JournalInfo;
 use greenroom_durable::store::{EntityStore, Owner, ReplicatedEntityStore, Scan, ShardWrite};
 use greenroom_protocols::host::Retry;
 use greenroom_protocols::journal::JournalStore;
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 
 use super::handle::Backend;
@@ -248,7 +249,7 @@ impl Backend {
                         return Err(mismatch);
                     }
                     Err(error) if warnings.admit().is_some() => {
-                        tracing::warn!(%error, "cannot read where the events are stored; retrying");
+                        logging::warn!(%error, "cannot read where the events are stored; retrying");
                     }
                     Err(_) => {}
                 }

@@ -27,6 +27,7 @@ use greenroom_protocols::replicated_log::{
     StateMachine, has_replica,
 };
 use greenroom_protocols::sharding::{MemberId, ShardMap};
+use greenroom_resilience::logging;
 use tokio::time::{sleep, timeout};
 
 use super::providers::{Data, Logs, Providers};
@@ -269,7 +270,7 @@ impl<A: StateMachine> DataLog<A> {
 
         raft(replica).discard(&self.journal).await?;
         registry.inspect(|inspector| inspector.without_log(log));
-        tracing::info!(log, "deleted the replica, because it has left the log");
+        logging::info!(log, "deleted the replica, because it has left the log");
 
         Ok(())
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytesize::{ByteSize, GIB};
 use greenroom_durable::inspect::{Sample, Statistics};
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -95,7 +96,7 @@ impl DiskSpace {
                 }
                 Err(error) if warnings.admit().is_some() => {
                     let directory = self.directory.display();
-                    tracing::warn!(%directory, %error, "cannot measure the free space");
+                    logging::warn!(%directory, %error, "cannot measure the free space");
                 }
                 Err(_) => {}
             }

@@ -24,6 +24,7 @@ use greenroom::{Failure, ShutdownPhase, System};
 use greenroom_protocols::replicated_log::external::Election;
 use greenroom_protocols::replicated_log::{GroupId, LeaderElection, LeaderInfo, LeaderLease};
 use greenroom_protocols::{Epoch, Health};
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
@@ -169,7 +170,7 @@ impl Candidate {
 
         let result = timeout(MAX_REQUEST_TIMEOUT, self.release()).await;
         if let Err(error) = result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-            tracing::warn!(
+            logging::warn!(
                 lease = self.name, %error,
                 "failed to release the Kubernetes Lease; the next leader waits until it expires"
             );
@@ -186,7 +187,7 @@ impl Candidate {
         if let Some(error) = &text
             && warnings.admit_key(error.clone()).is_some()
         {
-            tracing::warn!(
+            logging::warn!(
                 lease = self.name,
                 error,
                 "cannot use the Kubernetes Lease; retrying"
@@ -250,7 +251,7 @@ impl Candidate {
     /// before it has expired.
     async fn hand_over(&mut self, lease: Lease) -> Result<(), Failure> {
         let message = "leaving the Kubernetes Lease to a healthier node";
-        tracing::info!(lease = self.name, "{message}");
+        logging::info!(lease = self.name, "{message}");
         self.token = None;
         self.status.lease.revoke();
 
@@ -334,7 +335,7 @@ impl Candidate {
 
         let previous = self.token.replace(token);
         if previous.is_none() {
-            tracing::info!(lease = self.name, token, "acquired the Kubernetes Lease");
+            logging::info!(lease = self.name, token, "acquired the Kubernetes Lease");
             self.status.lease.on_elected(Epoch::new(self.scope, token));
         }
 
@@ -394,7 +395,7 @@ impl Candidate {
         let is_held = holder == Some(self.node.as_str()) && self.token == Some(term);
         if !is_held && self.token.is_some() {
             self.token = None;
-            tracing::info!(lease = self.name, holder, "lost the Kubernetes Lease");
+            logging::info!(lease = self.name, holder, "lost the Kubernetes Lease");
             self.status.lease.revoke();
         }
 

@@ -13,6 +13,9 @@ use std::io::Write;
 use std::path::Path;
 use std::{fs, io};
 
+#[cfg(feature = "etcd")]
+use greenroom_resilience::logging;
+
 use crate::config::{BackendKind, Config};
 use crate::error::ClusterError;
 
@@ -111,7 +114,7 @@ pub(super) fn record_etcd_cluster(config: &Config) {
     // The node works without a disk, so this must not stop it.
     if let Err(error) = created.and_then(|()| write(&path, &own)) {
         let error = unusable(&path, &error);
-        tracing::warn!(%error, "a change of `cluster.name` or `etcd.prefix` will not be refused");
+        logging::warn!(%error, "a change of `cluster.name` or `etcd.prefix` will not be refused");
     }
 }
 

@@ -18,6 +18,7 @@ use greenroom_protocols::journal::{
     WriteBatch, WriteOp, private_files,
 };
 use greenroom_protocols::replicated_log::NodeName;
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use tokio::task::spawn_blocking;
 
@@ -192,7 +193,7 @@ async fn open_storage(path: &Path, store: Store) -> Result<FileStorage, ClusterE
             }
             Err(_) if warnings.admit().is_none() => retry.wait().await,
             Err(_) => {
-                tracing::warn!(%directory, "waiting for another process to close the journals");
+                logging::warn!(%directory, "waiting for another process to close the journals");
             }
         }
     };

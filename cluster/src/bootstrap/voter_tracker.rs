@@ -16,6 +16,7 @@ use greenroom_protocols::journal::{Journal, JournalExt, JournalStore, WriteBatch
 use greenroom_protocols::replicated_log::{
     MemberKind, NodeName, ReplicatedLogBuilder, StateMachine, has_replica,
 };
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -108,7 +109,7 @@ impl Actor for Responder {
         self.tasks.spawn_in(ctx, "voter tracker", async move {
             if let Err(failure) = tracker.run(&myself).await {
                 // The node has left, or the journal has failed the system.
-                tracing::debug!(%failure, "stopped tracking the voters");
+                logging::debug!(%failure, "stopped tracking the voters");
             }
         })?;
 
@@ -295,7 +296,7 @@ impl VoterTracker {
             }
 
             if warnings.admit().is_some() {
-                tracing::warn!(log, "new replica is waiting for a majority of the voters");
+                logging::warn!(log, "new replica is waiting for a majority of the voters");
             }
             retry.wait().await;
         }
@@ -389,7 +390,7 @@ impl VoterTracker {
             let (stage, voters) = self.find_cluster(myself).await;
             let names: Vec<_> = voters.iter().map(NodeName::as_str).collect();
             let is_new = stage == Stage::Founding;
-            tracing::info!(node = %self.name, voters = ?names, is_new, "joining the cluster");
+            logging::info!(node = %self.name, voters = ?names, is_new, "joining the cluster");
             self.set_voters(stage, voters).await?;
         }
 
@@ -466,7 +467,7 @@ impl VoterTracker {
             };
 
             if started_at.elapsed() >= FIRST_WARNING_DELAY && warnings.admit().is_some() {
-                tracing::warn!(node = %self.name, reason, "bootstrap is waiting");
+                logging::warn!(node = %self.name, reason, "bootstrap is waiting");
             }
 
             *self.voters.lock() = Err(reason);

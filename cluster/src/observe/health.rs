@@ -7,6 +7,7 @@ use greenroom_durable::inspect::{Sample, Statistics};
 use greenroom_protocols::Health;
 use greenroom_protocols::host::HealthTracker;
 use greenroom_protocols::sharding::Sharding;
+use greenroom_resilience::logging;
 use tokio::time::{Instant, sleep_until};
 
 use super::links::{Links, NO_LEASE};
@@ -96,9 +97,9 @@ async fn run_checks(cluster: Cluster) {
             if is_impaired && !was_impaired {
                 status.impairments += 1;
                 let problems = problems.join("; ");
-                tracing::warn!(node, problems, "the node is impaired");
+                logging::warn!(node, problems, "the node is impaired");
             } else if was_impaired && !is_impaired {
-                tracing::info!(node, "the node passes its health checks again");
+                logging::info!(node, "the node passes its health checks again");
             }
 
             status.checked = checked;

@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use axum::routing::get;
 use axum::{Json, Router};
 use futures::FutureExt;
+use greenroom_resilience::logging;
 
 use crate::cluster::Cluster;
 use crate::components::ClusterExt;
@@ -88,9 +89,9 @@ impl Cluster {
         if words(&logged).ne(words(&reasons)) {
             let node = self.node().name();
             if is_ready {
-                tracing::info!(node, "the node is ready");
+                logging::info!(node, "the node is ready");
             } else {
-                tracing::warn!(node, reasons, "the node is not ready");
+                logging::warn!(node, reasons, "the node is not ready");
             }
 
             *logged = reasons;

@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use greenroom_protocols::internal::{Page, Scan, SnapshotBackup};
 use greenroom_protocols::journal::private_files::{IfExists, PartialFile};
 use greenroom_protocols::journal::{JournalError, JournalStore, StorageError, WriteOp};
+use greenroom_resilience::logging;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::task::spawn_blocking;
 
@@ -103,7 +104,7 @@ impl<'a> Chunks<'a> {
     fn finish(self) -> BackupInfo {
         let info = self.encoder.into_info();
         let checksum = format!("{:08x}", info.checksum);
-        tracing::info!(bytes = info.bytes, checksum, "backup taken");
+        logging::info!(bytes = info.bytes, checksum, "backup taken");
         info
     }
 }

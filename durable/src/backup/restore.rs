@@ -8,6 +8,7 @@ use greenroom_protocols::internal::{
 };
 use greenroom_protocols::journal::{Storage, WriteBatch};
 use greenroom_protocols::replicated_log::{ConfigurationError, MemberKind, NodeName};
+use greenroom_resilience::logging;
 use serde::{Deserialize, Serialize};
 
 use super::error::BackupError;
@@ -276,7 +277,7 @@ fn read_replica(
             source: Box::new(error),
         })?;
     let Some(replica) = replica else {
-        tracing::warn!(journal, "skipping a log that never started on this node");
+        logging::warn!(journal, "skipping a log that never started on this node");
         return Ok(None);
     };
 
@@ -301,7 +302,7 @@ fn describe(replica: &StoppedReplica) -> RecoveredLog {
 fn report(cluster_id: u8, mut logs: Vec<RecoveredLog>) -> Vec<RecoveredLog> {
     logs.sort_by(|a, b| a.name.cmp(&b.name));
     for RecoveredLog { name, last_index } in &logs {
-        tracing::info!(group = name, cluster_id, last_index, "log recovered");
+        logging::info!(group = name, cluster_id, last_index, "log recovered");
     }
     logs
 }

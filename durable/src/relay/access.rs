@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use greenroom_protocols::postgres::{PostgresError, PostgresPool};
+use greenroom_resilience::logging;
 use tokio_postgres::types::Type;
 
 /// Lists the privileges on the inbox in the schema `$1`, except those of the objects' owners and of
@@ -44,8 +45,8 @@ pub(super) async fn report(pool: &PostgresPool, schema: &str) -> Result<(), Post
 
     match (access, suspects) {
         (None, _) => {}
-        (Some(access), None) => tracing::info!(schema, access, "other roles can use the inbox"),
-        (Some(access), Some(roles)) => tracing::warn!(
+        (Some(access), None) => logging::info!(schema, access, "other roles can use the inbox"),
+        (Some(access), Some(roles)) => logging::warn!(
             schema,
             access,
             roles,

@@ -8,6 +8,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom::Failure;
 use greenroom_protocols::internal::{Sample, Statistics, samples};
+use greenroom_resilience::logging;
 use parking_lot::Mutex;
 
 use super::claimant::{ClaimError, Claimant, FindDataId};
@@ -138,7 +139,7 @@ impl EntityRuntime {
                 // claims the inbox too, before it reads a row.
                 Err(error @ ClaimError::Unidentified(_)) => {
                     let error = error.to_string();
-                    tracing::warn!(error, "cannot check the owner of the inbox yet");
+                    logging::warn!(error, "cannot check the owner of the inbox yet");
                 }
                 claimed => claimed?,
             }

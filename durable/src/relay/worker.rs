@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use greenroom::Failure;
 use greenroom_protocols::host::Retry;
+use greenroom_resilience::logging;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -152,11 +153,11 @@ impl Relay {
         let mut other_owner = self.other_owner.lock();
         match &claimed {
             Ok(()) if other_owner.is_some() => {
-                tracing::info!("this cluster owns the inbox again");
+                logging::info!("this cluster owns the inbox again");
                 *other_owner = None;
             }
             Err(ClaimError::OtherOwner(error)) if other_owner.as_ref() != Some(error) => {
-                tracing::error!(
+                logging::error!(
                     error,
                     "this cluster has stopped taking the rows of the inbox"
                 );
@@ -329,7 +330,7 @@ impl Relay {
         self.failures.fetch_add(1, Ordering::Relaxed);
         if let Some(suppressed) = self.engine.admit_warning("inbox") {
             let error = refusal.text();
-            tracing::warn!(
+            logging::warn!(
                 error,
                 suppressed,
                 "cannot take the rows of the inbox; retrying"

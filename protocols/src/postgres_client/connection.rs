@@ -11,6 +11,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use greenroom_resilience::logging;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::AbortHandle;
 use tokio_postgres::error::DbError;
@@ -48,7 +49,7 @@ impl Connection {
                     Ok(_) => {}
                     Err(error) => {
                         let error = error.to_string();
-                        tracing::debug!(error, "lost a PostgreSQL connection");
+                        logging::debug!(error, "lost a PostgreSQL connection");
                         return;
                     }
                 }
@@ -87,7 +88,7 @@ fn on_notice(notice: &DbError, has_skipped_standby: &AtomicBool) {
     if notice.routine() == Some(STANDBY_WAIT) {
         has_skipped_standby.store(true, Ordering::Release);
     }
-    tracing::debug!(notice = notice.to_string(), "PostgreSQL has sent a notice");
+    logging::debug!(notice = notice.to_string(), "PostgreSQL has sent a notice");
 }
 
 impl Deref for Connection {

@@ -16,6 +16,7 @@ use std::time::Duration;
 use deadpool::managed::{Manager, Metrics, RecycleError, RecycleResult};
 use futures::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
+use greenroom_resilience::logging;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -125,7 +126,7 @@ impl Connector {
         if self.postgres.current.change(from, to) {
             let from = self.describe(from);
             let to = self.describe(to);
-            tracing::info!(from, to, "using another PostgreSQL host");
+            logging::info!(from, to, "using another PostgreSQL host");
         }
     }
 

@@ -9,6 +9,7 @@ use deadpool::Runtime;
 use deadpool::managed::{Object, PoolError, QueueMode, Timeouts, WeakPool};
 use futures::FutureExt;
 use futures::future::try_join;
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
@@ -499,7 +500,7 @@ where
             && let Some(suppressed) = warnings.admit()
         {
             let error = error.to_string();
-            tracing::warn!(error, suppressed, "PostgreSQL is unavailable; retrying");
+            logging::warn!(error, suppressed, "PostgreSQL is unavailable; retrying");
         }
         error.is_transient()
     };
@@ -514,7 +515,7 @@ where
     let value = retry.run(attempt, is_transient).await?;
 
     if warnings.reset() {
-        tracing::info!(outage = ?started.elapsed(), "reconnected to PostgreSQL");
+        logging::info!(outage = ?started.elapsed(), "reconnected to PostgreSQL");
     }
 
     Ok(value)

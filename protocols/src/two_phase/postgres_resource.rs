@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use greenroom::{ActorResult, Failure};
 use greenroom_protocols_core::two_phase::{BranchOutcome, Decision, PrepareInfo, Presumption};
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -236,7 +237,7 @@ async fn wait_for_running(client: &Client, participant: &str) -> Result<(), toki
     let mut warnings = WarningLimiter::new(Duration::from_secs(5)).delayed();
     while !pending.is_empty() {
         if warnings.admit().is_some() {
-            tracing::warn!(
+            logging::warn!(
                 participant,
                 ?pending,
                 "two-phase commit recovery is waiting for running transactions; see pg_locks"

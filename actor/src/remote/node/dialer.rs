@@ -7,6 +7,7 @@ use std::{fmt, io};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, Stream, StreamExt};
 use greenroom_machine::NodeName;
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -139,9 +140,9 @@ impl Shared {
         let node = &self.identity.name;
         let should_warn = self.warnings.lock().admit(peer, cause);
         if should_warn {
-            tracing::warn!(%node, peer, %error, "connection failed");
+            logging::warn!(%node, peer, %error, "connection failed");
         } else {
-            tracing::debug!(%node, peer, %error, "connection failed");
+            logging::debug!(%node, peer, %error, "connection failed");
         }
     }
 

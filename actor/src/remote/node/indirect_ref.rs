@@ -14,6 +14,7 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
@@ -231,7 +232,7 @@ impl<M: RemoteMessage> Shared<M> {
 
             let is_overdue = started_at.elapsed() >= WARN_AFTER;
             if is_overdue && this.state.lock().warnings.admit().is_some() {
-                tracing::warn!(actor = %this.path, problem, "messages are waiting for their actor");
+                logging::warn!(actor = %this.path, problem, "messages are waiting for their actor");
             }
 
             sleep(delay).await;
@@ -285,7 +286,7 @@ impl<M: RemoteMessage> Shared<M> {
     ) -> Result<(), Undelivered<M>> {
         // Otherwise the result would depend on where the actor is at the moment.
         if envelope.message.is_local() {
-            tracing::error!(
+            logging::error!(
                 target = %self.path, message_type = M::NAME,
                 "cannot send a local message to an actor that can move; use `Context::myself`"
             );

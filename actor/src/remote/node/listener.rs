@@ -5,6 +5,7 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use greenroom_resilience::logging;
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
@@ -27,7 +28,7 @@ pub(super) async fn listen(node: Weak<Shared>, mut listener: Box<dyn Listener>) 
             Ok(accepted) => accepted,
             Err(error) => {
                 // The error may be transient, such as too many open files.
-                tracing::warn!(%error, "failed to accept a connection; retrying in 100 ms");
+                logging::warn!(%error, "failed to accept a connection; retrying in 100 ms");
                 sleep(Duration::from_millis(100)).await;
                 continue;
             }
@@ -47,7 +48,7 @@ pub(super) async fn listen(node: Weak<Shared>, mut listener: Box<dyn Listener>) 
             match timeout(HANDSHAKE_TIMEOUT, handle_inbound(&node, handshake, &host)).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) if is_disconnect(&error) => {
-                    tracing::debug!(host, %error, "connection closed during the handshake")
+                    logging::debug!(host, %error, "connection closed during the handshake")
                 }
                 Ok(Err(error)) => node.warn(&host, FailureCause::Handshake, &error),
                 Err(_) => node.warn(

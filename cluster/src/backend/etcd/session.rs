@@ -14,6 +14,7 @@ use etcd_client::{
 use greenroom_protocols::Health;
 use greenroom_protocols::replicated_log::LeaderInfo;
 use greenroom_protocols::replicated_log::external::StoreError;
+use greenroom_resilience::logging;
 use tokio::time::Instant;
 
 use super::client::{Client, TIMEOUT};
@@ -229,7 +230,7 @@ impl Session for EtcdSession {
         if exit == Exit::DataLost
             && let Err(error) = joined.record_data_loss(client).await
         {
-            tracing::error!(%error, "failed to record the data loss in etcd");
+            logging::error!(%error, "failed to record the data loss in etcd");
         }
 
         let Some(lease) = self.lease.take() else {
@@ -239,7 +240,7 @@ impl Session for EtcdSession {
         let revoke =
             |mut client: etcd_client::Client| async move { client.lease_revoke(lease).await };
         if let Err(error) = client.call(self.ttl.min(TIMEOUT), revoke).await {
-            tracing::warn!(%error, "failed to revoke the node's lease in etcd; it will expire");
+            logging::warn!(%error, "failed to revoke the node's lease in etcd; it will expire");
         }
     }
 }
@@ -334,7 +335,7 @@ impl EtcdSession {
                 return Ok((lease, valid_until));
             }
 
-            tracing::warn!(
+            logging::warn!(
                 node = self.etcd.node,
                 "the node's lease in etcd has expired or was revoked"
             );

@@ -6,6 +6,7 @@ use std::fmt;
 use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp};
 use greenroom_durable::backup;
 use greenroom_protocols::replicated_log::external::StoreError;
+use greenroom_resilience::logging;
 
 use super::client::{Client, TIMEOUT};
 use crate::error::ClusterError;
@@ -83,7 +84,7 @@ impl Settings {
 
             if stored.is_none() {
                 let keys = client.key("");
-                tracing::info!(
+                logging::info!(
                     keys,
                     "etcd has no such cluster, so this node starts a new one"
                 );

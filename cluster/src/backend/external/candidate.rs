@@ -7,6 +7,7 @@ use greenroom_protocols::Epoch;
 use greenroom_protocols::membership::MemberId;
 use greenroom_protocols::replicated_log::external::Election;
 use greenroom_protocols::replicated_log::{GroupId, LeaderInfo, LeaderLease};
+use greenroom_resilience::logging;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -104,7 +105,7 @@ impl Candidate {
             let log = &*self.log;
             let term = leader.term;
             let store = self.store.name();
-            tracing::info!(
+            logging::info!(
                 log,
                 leader = leader.node,
                 term,
@@ -139,7 +140,7 @@ impl Candidate {
 
     /// Stops leading, because a healthier node can. The session then releases the leadership.
     pub(in crate::backend) fn step_down(&self) {
-        tracing::info!(
+        logging::info!(
             log = &*self.log,
             "leaving the leadership to a healthier node"
         );

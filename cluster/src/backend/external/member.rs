@@ -15,6 +15,7 @@ use greenroom_protocols::replicated_log::external::{
     Election, ExternalLogExt, LogStore, StoreError,
 };
 use greenroom_protocols::replicated_log::{ReplicatedLog, StateMachine};
+use greenroom_resilience::logging;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
@@ -174,8 +175,8 @@ impl Member {
         let store = self.store.name();
         let previous = std::mem::replace(&mut self.state.lock().problem, problem.clone());
         match (previous, problem) {
-            (None, Some(problem)) => tracing::warn!(problem, "waiting for {store}"),
-            (Some(_), None) => tracing::info!("the node is registered in {store}"),
+            (None, Some(problem)) => logging::warn!(problem, "waiting for {store}"),
+            (Some(_), None) => logging::info!("the node is registered in {store}"),
             _ => {}
         }
     }
@@ -220,7 +221,7 @@ impl Member {
             let patience = self.store.lease_ttl() * 3 / 2;
             let unreachable = self.state.lock().peers.check_reach(is_in_gossip, patience);
             for (peer, address) in unreachable {
-                tracing::warn!(
+                logging::warn!(
                     peer,
                     address,
                     "a node is registered in {store}, but cannot be reached; allow connections \
@@ -287,7 +288,7 @@ pub(in crate::backend) async fn delay_start<S: Session>(
     }
 
     let retry = outage.get_or_insert_with(|| {
-        tracing::warn!(%error, "waiting for {}", S::STORE);
+        logging::warn!(%error, "waiting for {}", S::STORE);
         Retry::fixed(RETRY_DELAY, &local.system).limit(START_TIMEOUT)
     });
     if retry.is_expired() {

@@ -20,6 +20,7 @@ use greenroom_protocols::crdt::{Crdt, CrdtConsistency, Data, Replicator, VoterSo
 use greenroom_protocols::host::Retry;
 use greenroom_protocols::replicated_log::NodeName;
 use greenroom_protocols::replicated_log::external::StoreError;
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
@@ -76,7 +77,7 @@ impl ReplicatorVoters {
 
             let left = timeout(LEAVE_TIMEOUT, self.delete(&self.node)).await;
             if !matches!(left, Ok(Ok(()))) {
-                tracing::warn!(
+                logging::warn!(
                     replicator = self.replicator, node = %self.node,
                     "failed to leave the voters of a replicator; unless this node returns, call \
                      `Replicator::remove_node` on another one"
@@ -104,7 +105,7 @@ impl ReplicatorVoters {
                 Ok(false) => {}
                 Err(error) => {
                     if warnings.admit().is_some() {
-                        tracing::warn!(
+                        logging::warn!(
                             replicator = self.replicator, %error,
                             "waiting for {} and a majority to become a voter of a replicator",
                             self.store.name()

@@ -12,6 +12,7 @@ use greenroom_durable::postgres::Databases;
 use greenroom_protocols::journal::{JournalStore, PostgresStorage};
 use greenroom_protocols::postgres::{Postgres, PostgresError, ShardRange};
 use greenroom_protocols::replicated_log::external::ClusterTables;
+use greenroom_resilience::logging;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
@@ -251,10 +252,10 @@ impl Probe {
 
         match (&problem, previous_outage) {
             (Some(error), None) => {
-                tracing::warn!(%shards, error, "PostgreSQL readiness check failed");
+                logging::warn!(%shards, error, "PostgreSQL readiness check failed");
             }
             (None, Some(start)) => {
-                tracing::info!(%shards, outage = ?start.elapsed(), "reconnected to PostgreSQL");
+                logging::info!(%shards, outage = ?start.elapsed(), "reconnected to PostgreSQL");
             }
             _ => {}
         }

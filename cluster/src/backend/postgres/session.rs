@@ -16,6 +16,7 @@ use greenroom_protocols::replicated_log::external::{
     ClusterRows, ClusterTables, Election, LogStore, MemberRow, RoundRequest, StoreError,
 };
 use greenroom_protocols::replicated_log::{GroupId, LeaderInfo};
+use greenroom_resilience::logging;
 use tokio::time::Instant;
 
 use super::database::Database;
@@ -167,7 +168,7 @@ impl Session for PostgresSession {
             let retry = Retry::polling(RECORD_INTERVAL).limit(self.own.ttl);
             let record = retry.run(|| self.store.tables.record_data_loss(), |_| true);
             if let Err(error) = record.await {
-                tracing::error!(%error, "failed to record the data loss in PostgreSQL");
+                logging::error!(%error, "failed to record the data loss in PostgreSQL");
             }
             return;
         }
@@ -185,7 +186,7 @@ impl Session for PostgresSession {
         }
 
         if let Err(error) = self.send().await {
-            tracing::warn!(%error, "failed to leave the cluster; the lease will expire");
+            logging::warn!(%error, "failed to leave the cluster; the lease will expire");
         }
     }
 }
@@ -215,7 +216,7 @@ impl PostgresSession {
 
         for MemberRow { process, id, .. } in removed {
             if process == self.own.process {
-                tracing::warn!("the other nodes have removed this one, which registers again");
+                logging::warn!("the other nodes have removed this one, which registers again");
             } else {
                 self.node.mark_down(id.name(), id.generation);
             }

@@ -12,6 +12,7 @@ use greenroom_protocols::replicated_log::{
     MemberKind, NodeName, RaftConfig, ReplicatedLog, ReplicatedLogBuilder, ReplicatedLogExt,
     SharedHeartbeats, StartError, StateMachine, has_replica,
 };
+use greenroom_resilience::logging;
 use tokio::sync::SetOnce;
 
 use crate::backend::storage::REPLICATED_DIR;
@@ -309,7 +310,7 @@ impl Raft {
         if let Some((_, kind)) = own
             && (kind != MemberKind::Learner) != topology.is_voter()
         {
-            tracing::warn!(
+            logging::warn!(
                 log = name, node = %topology.name, role = ?kind,
                 "this node's role in the log differs from `cluster.voters`; update that key, or \
                  change the role with `greenroom voter`"

@@ -18,6 +18,7 @@ use greenroom::remote::{Node, ReconnectingRef};
 use greenroom_protocols::Membership;
 use greenroom_protocols::replicated_log::{GroupId, ReplicatedLog, ReplicatedLogExt};
 use greenroom_protocols::sharding::{MemberId, ShardMap};
+use greenroom_resilience::logging;
 use tokio::time::{sleep, timeout};
 
 use crate::error::ClusterError;
@@ -116,7 +117,7 @@ impl SplitDetector {
             }
 
             if !other.is_empty() && other != reported {
-                tracing::error!(nodes = ?other, "members belong to another cluster of this name");
+                logging::error!(nodes = ?other, "members belong to another cluster of this name");
             }
 
             reported = other;

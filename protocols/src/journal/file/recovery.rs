@@ -15,6 +15,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use greenroom_resilience::logging;
+
 use super::directory::{Access, Directory};
 use super::frame::{self, SECTOR};
 use super::index::Index;
@@ -186,7 +188,7 @@ fn check_torn(log: &mut Log, missing: u64) -> Result<(), StorageError> {
 
     if is_torn {
         let directory = log.directory.path().display();
-        tracing::warn!(%directory, "discarding a journal write that a crash has interrupted");
+        logging::warn!(%directory, "discarding a journal write that a crash has interrupted");
     }
 
     Ok(())

@@ -5,6 +5,8 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 
+use greenroom_resilience::logging;
+
 use super::directory::{Access, Directory, LOCK, OsDirectory};
 use super::frame::{self, Op, PUT_OVERHEAD, SECTOR};
 use super::index::Index;
@@ -137,7 +139,7 @@ impl FileStorage {
             && let Err(error) = restrict_files(path)
         {
             let directory = path;
-            tracing::warn!(?directory, %error, "cannot make the existing journal files private");
+            logging::warn!(?directory, %error, "cannot make the existing journal files private");
         }
 
         Ok(this)

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::future::{Either, select};
 use greenroom::System;
 use greenroom::codec::{self, CodecError};
+use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -151,7 +152,7 @@ impl Replica {
                     if self.is_failing {
                         self.is_failing = false;
                         self.warnings.reset();
-                        tracing::info!(log = self.name, "the store of the log is available again");
+                        logging::info!(log = self.name, "the store of the log is available again");
                     }
                     self.snapshot_if_due();
                 }
@@ -217,7 +218,7 @@ impl Replica {
     fn warn(&mut self, error: &StoreError) {
         self.is_failing = true;
         if self.warnings.admit().is_some() {
-            tracing::warn!(log = self.name, %error, "a request to the store of the log failed");
+            logging::warn!(log = self.name, %error, "a request to the store of the log failed");
         }
     }
 
@@ -368,7 +369,7 @@ impl Replica {
         self.applied = applied;
         self.snapshot_size = record.len();
 
-        tracing::info!(
+        logging::info!(
             log = self.name,
             index,
             bytes = record.len(),
@@ -397,7 +398,7 @@ impl Replica {
         let snapshot = match self.encode_snapshot() {
             Ok(snapshot) => snapshot,
             Err(error) => {
-                tracing::error!(log, %error, "cannot take a snapshot; keeping the entries");
+                logging::error!(log, %error, "cannot take a snapshot; keeping the entries");
                 return;
             }
         };
@@ -408,8 +409,8 @@ impl Replica {
         let store = Arc::clone(&self.store);
         self.upload = Some(tokio::spawn(async move {
             match store.write_snapshot(index, snapshot).await {
-                Ok(()) => tracing::info!(log, index, bytes, "stored a snapshot"),
-                Err(error) => tracing::warn!(log, %error, "failed to store a snapshot"),
+                Ok(()) => logging::info!(log, index, bytes, "stored a snapshot"),
+                Err(error) => logging::warn!(log, %error, "failed to store a snapshot"),
             }
         }));
     }

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use greenroom_resilience::logging;
+
 use super::{SenderName, SharedResource, SharingMsg};
 use crate::behavior::{Actor, Context};
 use crate::discovery::{SlowSubscriber, Topic};
@@ -33,7 +35,7 @@ impl<C: SharedResource> PeerSet<C> {
             // The peer does not share the resource, or is gone and is rediscovered on its return.
             Err(RemoteLookupError::NotFound { .. } | RemoteLookupError::NoResponse(_)) => return,
             Err(error) => {
-                tracing::error!(%error, "failed to share {:?} with a peer", self.name);
+                logging::error!(%error, "failed to share {:?} with a peer", self.name);
                 return;
             }
         };
