@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use std::{fmt, fs};
+use std::{fmt, fs, io};
 
 use futures::future::BoxFuture;
 use greenroom::System;
@@ -14,6 +14,7 @@ use greenroom_protocols::membership::{GossipConfig, Metadata};
 use greenroom_protocols::replicated_log::RaftConfig;
 use greenroom_protocols::sharding::ShardingConfig;
 use greenroom_protocols::two_phase::{self, TwoPhaseConfig};
+use greenroom_resilience::unstable::parsing;
 
 use crate::backend::storage::{self, OpenStores};
 use crate::backend::{Backend, Preparation, Providers, abandoned_data};
@@ -72,7 +73,11 @@ impl ClusterBuilder {
     pub fn file(self, path: impl AsRef<Path>) -> Self {
         let location = path.as_ref().display().to_string();
         self.apply(|config| match fs::read_to_string(path) {
-            Ok(text) => config.apply_toml(&text, &location),
+            Ok(text) => config.apply_toml(parsing::without_bom(&text), &location),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(ClusterError::Read {
+                location,
+                reason: format!("{error}; {}", parsing::SAVE_AS_UTF8),
+            }),
             Err(error) => Err(ClusterError::Read {
                 location,
                 reason: error.to_string(),

@@ -10,14 +10,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use greenroom::remote::pem::{self, PemError};
 use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder};
 use hyper_util::rt::TokioExecutor;
 use kube::client::{AuthError, Body, ConfigExt};
 use kube::config::{AuthInfo, Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
 use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 use secrecy::ExposeSecret;
 use tower::{BoxError, ServiceBuilder};
@@ -177,9 +176,8 @@ fn tls_config(config: &Config) -> Result<ClientConfig, BoxError> {
 
     match (chain, key) {
         (Some(chain), Some(key)) => {
-            let chain = CertificateDer::pem_slice_iter(&chain).collect::<Result<_, _>>();
-            let chain = chain.map_err(|_| invalid_pem("client-certificate"))?;
-            let key = PrivateKeyDer::from_pem_slice(&key).map_err(|_| invalid_pem("client-key"))?;
+            let chain = pem::certificates(&chain).map_err(invalid_pem("client-certificate"))?;
+            let key = pem::private_key(&key).map_err(invalid_pem("client-key"))?;
             Ok(builder.with_client_auth_cert(chain, key)?)
         }
         (None, None) => Ok(builder.with_no_client_auth()),
@@ -207,10 +205,6 @@ fn read_pem(
     Ok(Some(pem))
 }
 
-/// Replaces an error of the parser, which quotes the offending line.
-fn invalid_pem(key: &str) -> String {
-    format!(
-        "`{key}` is not valid PEM; it needs its line breaks, and must be UTF-8 without a byte \
-         order mark"
-    )
+fn invalid_pem(key: &str) -> impl FnOnce(PemError) -> String {
+    move |error| format!("`{key}` is not valid PEM: {error}")
 }

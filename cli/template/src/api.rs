@@ -108,7 +108,10 @@ async fn events(
         let update = match updates.next().await {
             Ok(update) => update,
             Err(error) => {
-                tracing::warn!(%error, "closing the event stream of a cart");
+                tracing::warn!(
+                    error = error.to_string(),
+                    "closing the event stream of a cart"
+                );
                 return None;
             }
         };

@@ -97,7 +97,8 @@ impl Cart {
             TaskOutcome::Done(()) => SagaOutcome::Completed,
             TaskOutcome::Refused(_) => SagaOutcome::Compensated,
             TaskOutcome::Unknown(error) => {
-                tracing::error!(cart = ctx.key(), %error, "the order may have been shipped");
+                let error = error.to_string();
+                tracing::error!(cart = ctx.key(), error, "the order may have been shipped");
                 return;
             }
         };

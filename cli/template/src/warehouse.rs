@@ -90,7 +90,7 @@ pub async fn serve_stand_in() -> anyhow::Result<Url> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?).parse()?;
 
-    let log = async |path: Uri, body: String| tracing::info!(%path, %body, "stand-in warehouse");
+    let log = async |path: Uri, body: String| tracing::info!(%path, body, "stand-in warehouse");
     tokio::spawn(axum::serve(listener, Router::new().fallback(log)).into_future());
 
     Ok(url)

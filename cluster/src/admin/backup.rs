@@ -86,7 +86,7 @@ async fn next_chunk(
     let result = task.await.map_err(|error| BackupError::Io(error.into()))?;
     if let Err(error) = result {
         // The client sees only that the response was aborted.
-        logging::warn!(error = error.to_string(), "backup failed");
+        logging::warn!(%error, "backup failed");
         return Err(error);
     }
 

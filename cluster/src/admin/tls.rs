@@ -8,15 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::Failure;
-use greenroom::remote::TlsIdentity;
+use greenroom::remote::{TlsIdentity, pem};
 use greenroom_resilience::logging;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::crypto::aws_lc_rs;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::version::TLS13;
 
 use super::auth::read_file;
@@ -100,10 +98,9 @@ fn load(files: &Files, identity: &TlsIdentity) -> Result<TlsAcceptor, Failure> {
         logging::info!(path = %files.certificate.display(), "TLS credentials reloaded");
     }
 
-    let chain = CertificateDer::pem_slice_iter(&chain).collect::<Result<_, _>>()?;
     let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_protocol_versions(&[&TLS13])?
         .with_no_client_auth()
-        .with_single_cert(chain, PrivateKeyDer::from_pem_slice(&key)?)?;
+        .with_single_cert(pem::certificates(&chain)?, pem::private_key(&key)?)?;
     Ok(Arc::new(config).into())
 }

@@ -154,9 +154,8 @@ pub(super) async fn resolve(
             )));
         }
 
-        let transaction = id.to_string();
         logging::warn!(
-            transaction,
+            transaction = %id,
             ?decision,
             reason,
             "forcing a heuristic decision"

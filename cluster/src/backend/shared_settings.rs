@@ -16,6 +16,8 @@ use std::{fs, io};
 #[cfg(feature = "etcd")]
 use greenroom_resilience::logging;
 
+use greenroom_protocols::journal::private_files;
+
 use crate::config::{BackendKind, Config};
 use crate::error::ClusterError;
 
@@ -140,10 +142,7 @@ fn read(path: &Path) -> Result<String, ClusterError> {
 
 /// Replaces the contents of the file. On Unix, only its owner can access a new one.
 fn write(path: &Path, contents: &str) -> io::Result<()> {
-    let mut options = fs::OpenOptions::new();
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-
+    let mut options = private_files::options();
     let mut file = options.write(true).create(true).truncate(true).open(path)?;
     file.write_all(contents.as_bytes())
 }

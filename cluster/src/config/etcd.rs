@@ -52,7 +52,7 @@ impl Endpoints {
             Self::List(urls) => urls.join(","),
         };
 
-        if text.contains('@') {
+        if text.contains(['@', '?']) {
             return Err("move the credentials to `etcd.user` and `etcd.password`".to_owned());
         }
 

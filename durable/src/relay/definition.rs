@@ -138,8 +138,7 @@ impl EntityRuntime {
                 // A node must be able to start while one of several databases is down. The relay
                 // claims the inbox too, before it reads a row.
                 Err(error @ ClaimError::Unidentified(_)) => {
-                    let error = error.to_string();
-                    logging::warn!(error, "cannot check the owner of the inbox yet");
+                    logging::warn!(%error, "cannot check the owner of the inbox yet");
                 }
                 claimed => claimed?,
             }

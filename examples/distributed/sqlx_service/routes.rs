@@ -79,7 +79,7 @@ struct ApiError(StatusCode, &'static str);
 
 impl ApiError {
     fn internal(error: &dyn std::error::Error) -> Self {
-        tracing::error!(%error, "a request has failed");
+        tracing::error!(error = error.to_string(), "a request has failed");
         Self(StatusCode::INTERNAL_SERVER_ERROR, "internal error")
     }
 }

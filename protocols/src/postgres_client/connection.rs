@@ -48,8 +48,7 @@ impl Connection {
                     Ok(AsyncMessage::Notice(notice)) => on_notice(&notice, &flag),
                     Ok(_) => {}
                     Err(error) => {
-                        let error = error.to_string();
-                        logging::debug!(error, "lost a PostgreSQL connection");
+                        logging::debug!(%error, "lost a PostgreSQL connection");
                         return;
                     }
                 }
@@ -88,7 +87,7 @@ fn on_notice(notice: &DbError, has_skipped_standby: &AtomicBool) {
     if notice.routine() == Some(STANDBY_WAIT) {
         has_skipped_standby.store(true, Ordering::Release);
     }
-    logging::debug!(notice = notice.to_string(), "PostgreSQL has sent a notice");
+    logging::debug!(%notice, "PostgreSQL has sent a notice");
 }
 
 impl Deref for Connection {

@@ -447,18 +447,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn server_is_authenticated_only_if_it_is_local_or_verified() {
+    fn server_must_be_local_or_verified_unless_tls_is_disabled() {
         let pem = concat!(
             env!("CARGO_MANIFEST_DIR"),
             "/../tests/integrations/postgres"
         );
         let roots = format!("sslrootcert='{pem}/postgres_x509_v1.pem'");
 
-        for (url, is_authenticated) in [
+        for (url, is_accepted) in [
             ("host=/run/postgresql", true),
             ("host=localhost,127.0.0.2,::1", true),
             ("host=localhost hostaddr=10.0.0.1", false),
             ("host=localhost,db", false),
+            ("host=db sslmode=disable", true),
             ("host=db sslmode=require", false),
             ("host=db sslmode=require channel_binding=require", true),
             (&format!("host=db {roots} sslmode=prefer"), false),
@@ -466,8 +467,8 @@ mod tests {
         ] {
             let postgres = Postgres::new(url).unwrap();
             assert_eq!(
-                postgres.is_server_authenticated(),
-                is_authenticated,
+                postgres.check_server_authentication().is_ok(),
+                is_accepted,
                 "{url}"
             );
         }

@@ -499,8 +499,7 @@ where
         if error.is_transient()
             && let Some(suppressed) = warnings.admit()
         {
-            let error = error.to_string();
-            logging::warn!(error, suppressed, "PostgreSQL is unavailable; retrying");
+            logging::warn!(%error, suppressed, "PostgreSQL is unavailable; retrying");
         }
         error.is_transient()
     };

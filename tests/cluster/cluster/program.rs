@@ -3,6 +3,7 @@
 //! The process is the test itself, which starts with `if program::run_if_child().await`.
 
 use std::env;
+use std::fmt::Display;
 use std::fs;
 use std::io::{Read, stdin};
 use std::path::Path;
@@ -73,6 +74,12 @@ impl Program {
     }
 }
 
+/// Prints the [`outcome`] in the program's process.
+#[allow(clippy::print_stdout, reason = "the test reads it")]
+pub(crate) fn report(outcome: impl Display) {
+    println!("outcome: {outcome}");
+}
+
 /// Waits for the number of the run, or for the error of its start.
 pub(crate) fn outcome(process: &mut Process) -> String {
     process.wait_for_line("outcome: ")
@@ -95,11 +102,8 @@ pub(crate) async fn run_if_child() -> bool {
 
     let system = System::new(env::var("PROGRAM_NAME").as_deref().unwrap_or("shop"));
     match builder.start(&system).await {
-        Ok(cluster) => println!(
-            "outcome: {}",
-            add(&counters(&cluster).await, "runs", 1).await
-        ),
-        Err(error) => println!("outcome: {error}"),
+        Ok(cluster) => report(add(&counters(&cluster).await, "runs", 1).await),
+        Err(error) => report(error),
     }
 
     let closed = tokio::task::spawn_blocking(|| stdin().read(&mut [0]));

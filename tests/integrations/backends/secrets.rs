@@ -123,6 +123,24 @@ impl Fixture {
         ]
     }
 
+    fn secret_cases() -> Vec<Case> {
+        let secret = |text: &str| format!("node.listen = '127.0.0.1:0'\ncluster.secret = {text}");
+
+        vec![
+            ("secret", Ready, secret(&format!("'{SECRET}'"))),
+            (
+                "short secret",
+                Refused("at least 32"),
+                secret(&format!("'{}'", &SECRET[1..])),
+            ),
+            (
+                "secret in a list",
+                Refused("cluster.secret"),
+                secret(&format!("['{SECRET}']")),
+            ),
+        ]
+    }
+
     fn tls_cases(&self) -> Vec<Case> {
         let certificate = self.file(&self.issued.certificate);
         let ca = self.file(&self.issued.ca_certificate);
@@ -436,6 +454,7 @@ async fn credentials_and_user_data_do_not_leak_when_a_node_fails_smoke() {
     let fixture = Fixture::start();
     let cases = [
         fixture.admin_cases(),
+        Fixture::secret_cases(),
         fixture.tls_cases(),
         fixture.postgres_cases(),
         fixture.etcd_cases(),

@@ -2,14 +2,14 @@
 
 use std::error::Error as _;
 use std::fmt::{self, Write};
-use std::fs;
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use etcd_client::{
     Certificate, ConnectOptions, Error, Identity, KeyValue, TlsOptions, Txn, TxnOpResponse,
 };
+use greenroom::remote::pem::{self, PemError};
 use greenroom_protocols::replicated_log::external::StoreError;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
@@ -183,16 +183,6 @@ impl fmt::Debug for Client {
 }
 
 fn connect_options(config: &EtcdConfig) -> Result<ConnectOptions, ClusterError> {
-    let read = |key, path: &PathBuf| {
-        let cause = match fs::read_to_string(path) {
-            Ok(text) if text.contains("-----BEGIN ") => return Ok(text),
-            Ok(_) => "no PEM data".to_owned(),
-            Err(error) => error.to_string(),
-        };
-        let reason = format!("cannot read {}: {cause}; give a PEM file", path.display());
-        Err(ClusterError::config(key, reason))
-    };
-
     // A member that is cut off from its quorum then fails requests instead of holding them.
     let mut options = ConnectOptions::new().with_require_leader(true);
     if let (Some(user), Some(password)) = (&config.user, &config.password) {
@@ -202,15 +192,28 @@ fn connect_options(config: &EtcdConfig) -> Result<ConnectOptions, ClusterError> 
     }
 
     if let Some(ca) = &config.ca {
-        let mut tls = TlsOptions::new().ca_certificate(Certificate::from_pem(read("etcd.ca", ca)?));
+        let ca = read_pem("etcd.ca", ca, pem::certificates)?;
+        let mut tls = TlsOptions::new().ca_certificate(Certificate::from_pem(ca));
         if let (Some(certificate), Some(key)) = (&config.certificate, &config.key) {
-            let certificate = read("etcd.certificate", certificate)?;
-            tls = tls.identity(Identity::from_pem(certificate, read("etcd.key", key)?));
+            let certificate = read_pem("etcd.certificate", certificate, pem::certificates)?;
+            let key = read_pem("etcd.key", key, pem::private_key)?;
+            tls = tls.identity(Identity::from_pem(certificate, key));
         }
         options = options.with_tls(tls);
     }
 
     Ok(options)
+}
+
+/// Returns the file in the setting `key`, once `parse` has accepted it. The errors of tonic's own
+/// parser can quote a private key.
+fn read_pem<T>(
+    key: &str,
+    path: &Path,
+    parse: fn(&[u8]) -> Result<T, PemError>,
+) -> Result<Vec<u8>, ClusterError> {
+    pem::load(path, |text| parse(text).map(|_| text.to_vec()))
+        .map_err(|error| ClusterError::config(key, error.to_string()))
 }
 
 /// Returns the message of `error` with its causes, which its `Display` omits.

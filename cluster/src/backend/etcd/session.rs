@@ -132,9 +132,14 @@ pub(in crate::backend) async fn has_data_of(
 ) -> Result<bool, ClusterError> {
     let client = Client::new(etcd, cluster)?;
 
+    let find = || async {
+        let is_foreign = system_key::is_of_another(&client, local.system.name()).await?;
+        Ok(!is_foreign && Settings::exist(&client).await?)
+    };
+
     let mut outage = None;
     loop {
-        match Settings::exist(&client).await {
+        match find().await {
             Ok(exists) => return Ok(exists),
             // The node can have stored nothing under keys that it may not read.
             Err(error) if EtcdSession::refusal(&error).is_some() => return Ok(false),

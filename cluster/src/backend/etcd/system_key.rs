@@ -1,6 +1,6 @@
 //! The key with the [`system_name`] of a cluster on etcd.
 //!
-//! Both functions accept any node that has a cluster name. Only retry their outer error.
+//! [`check`] and [`claim`] accept any node that has a cluster name. Only retry their outer error.
 
 use etcd_client::{Compare, CompareOp, Txn, TxnOp};
 use greenroom_protocols::replicated_log::external::StoreError;
@@ -21,8 +21,16 @@ pub(super) async fn check(
         return Ok(Ok(()));
     };
 
-    let txn = Txn::new().and_then([TxnOp::get(client.key(KEY), None)]);
-    compare(client, own, txn).await
+    compare(client, own, read(client)).await
+}
+
+/// Returns whether the cluster belongs to another system than `own`.
+pub(super) async fn is_of_another(client: &Client, own: &str) -> Result<bool, StoreError> {
+    Ok(compare(client, own, read(client)).await?.is_err())
+}
+
+fn read(client: &Client) -> Txn {
+    Txn::new().and_then([TxnOp::get(client.key(KEY), None)])
 }
 
 /// Records the node's system, or refuses the node if another one was first.

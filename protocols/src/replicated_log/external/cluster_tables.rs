@@ -227,6 +227,20 @@ impl ClusterTables {
         ClusterState::expect(&transaction, postgres.coordination).await
     }
 
+    /// Returns whether a cluster of any kind uses the schema. It has no time limit.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the database is unavailable.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn has_store(postgres: &Postgres) -> Result<bool, PostgresError> {
+        let transaction = PostgresPool::new(postgres, 1, "10s").begin().await?;
+        Ok(Record::find(&transaction).await?.is_some())
+    }
+
     /// Returns the tables in the database that has shard 0 of the store `store_id`. It opens up to
     /// three connections, on first use.
     #[must_use]

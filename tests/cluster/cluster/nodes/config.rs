@@ -204,6 +204,21 @@ async fn bad_toml_is_refused_with_the_key_and_the_remedy() {
 }
 
 #[tokio::test]
+async fn file_from_an_editor_on_windows_is_read_or_refused_with_the_cause() {
+    let dir = TempDir::new().unwrap();
+    let file = dir.path().join("cluster.toml");
+    let text = "\u{feff}[cluster]\r\nname = 'shop'\r\n";
+
+    fs::write(&file, text).unwrap();
+    let settings = format!("{:?}", builder().file(&file));
+    assert_contains(&settings, &[r#"cluster_name: "shop""#, "error: None"]);
+
+    let utf16: Vec<_> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    fs::write(&file, utf16).unwrap();
+    assert_contains(&refusal(builder().file(&file)).await, &["UTF-16"]);
+}
+
+#[tokio::test]
 async fn bad_environment_is_refused_with_the_variable() {
     for (name, value, expected) in [
         ("GREENROOM__NODE__NAM", "n1", "`node.nam`: unknown field"),

@@ -62,7 +62,7 @@ fn test_kit_and_sections_from_code_are_not_overridden() {
 
         stop(&start(builder().weight(1).sharding(sharding)).await).await;
     });
-    println!("outcome: checked");
+    program::report("checked");
 }
 
 #[tokio::test]
