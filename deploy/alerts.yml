@@ -144,7 +144,7 @@ groups:
           severity: critical
         annotations:
           summary: "The store does not acknowledge the writes of {{ $labels.name }}."
-          description: Their commands fail. The /readyz route of the node has the cause.
+          description: Their commands fail. The log of the node and `greenroom status` have the cause.
           runbook: docs/runbooks/nodes.md
 
       - alert: GreenroomDiskFilling
