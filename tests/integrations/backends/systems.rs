@@ -12,6 +12,13 @@ use crate::shop::{add, assert_contains, counters, sole_voter, stop};
 
 const SCHEMA: &str = "greenroom_greenroom";
 
+/// Delays a claim between its check and its commit.
+const SLOW_CLAIM: &str = "
+    CREATE FUNCTION public.delay() RETURNS trigger LANGUAGE plpgsql
+        AS 'BEGIN PERFORM pg_sleep(1); RETURN NEW; END';
+    CREATE TRIGGER delay BEFORE INSERT ON greenroom_greenroom.greenroom_owners
+        FOR EACH ROW WHEN (NEW.name LIKE 'system %') EXECUTE FUNCTION public.delay()";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Backend {
     PostgresAlone,
@@ -160,6 +167,13 @@ async fn one_of_the_systems_that_start_together_wins() {
         let strict = "ALTER ROLE greenroom SET default_transaction_isolation = 'repeatable read'";
         servers.postgres.psql(strict);
         let url = servers.postgres.connection_string().replace("500ms", "30s");
+
+        // On a new schema, the nodes wait for its creation, so their claims rarely overlap.
+        if backend == Backend::PostgresAlone {
+            let explicit = servers.node("n1").cluster_name("greenroom");
+            stop(&start_as("tool", explicit).await.unwrap()).await;
+            servers.postgres.psql(SLOW_CLAIM);
+        }
 
         let starts = SYSTEMS.map(|system| match backend {
             Backend::EtcdAlone => start_as(system, servers.node(system)),
