@@ -76,8 +76,11 @@ pub async fn start_node(spec: &NodeSpec) -> Result<Cluster, Box<dyn Error>> {
     }
 
     let links = spec.address_map();
+
+    // Each system has its node's name, so the cluster needs an explicit one. Plain nodes, such as
+    // the examples' clients, have this one by default.
     let cluster = Cluster::builder()
-        .cluster_name("example")
+        .cluster_name("greenroom")
         .node_name(&name)
         .listen(spec.listen_address.as_str())
         .advertise(address(&name))
