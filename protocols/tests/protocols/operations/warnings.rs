@@ -12,8 +12,9 @@ async fn node_without_tls_is_told_that_its_peer_may_use_it() {
     let identity = TestCa::new().unwrap().issue("secure").unwrap();
     let secure = Node::builder("secure", "127.0.0.1:0").tls(identity.identity());
     let secure = secure.start(&system).await.unwrap();
-    let plain = Node::builder("plain", "127.0.0.1:0").start(&system).await;
-    let error = plain.unwrap().connect(secure.address()).await.unwrap_err();
+    let plain = Node::builder("plain", "127.0.0.1:0").insecure();
+    let plain = plain.start(&system).await.unwrap();
+    let error = plain.connect(secure.address()).await.unwrap_err();
     assert!(error.to_string().contains("all nodes use TLS"), "{error}");
 }
 
