@@ -340,7 +340,7 @@ impl ClusterBuilder {
         }
 
         self.config.apply_backend_defaults();
-        self.config.apply_system_name(system.name());
+        self.config.system_name = Some(system.name().to_owned());
         let origins = self.config.origins.clone();
         self.start_node(system)
             .await
@@ -403,7 +403,7 @@ impl ClusterBuilder {
                 abandoned_data::check_directory(&config)?;
             }
             #[cfg(feature = "postgres")]
-            abandoned_data::check_database(&config, system.name()).await?;
+            abandoned_data::check_database(&config).await?;
 
             let preparation = Preparation::new(&mut config).await?;
             let topology = Topology::new(&config)?;
@@ -496,7 +496,7 @@ fn node_builder(config: &Config, topology: &Topology, tls: Option<&TlsIdentity>)
         // Gossip decides for all nodes which members are down.
         .down_after(Duration::MAX);
 
-    if let Some(name) = &config.system_name {
+    if let Some(name) = config.required_system() {
         node = node.system_name(name);
     }
 

@@ -21,7 +21,7 @@ fn copy(from: &Path, to: &Path) {
 async fn catch_up(rig: &Rig, node: &str) {
     let file = rig.dir.path().join("backup");
     rig.cli(node)
-        .ok(&format!("backup save {}", file.display()))
+        .ok(&format!("backup save --force {}", file.display()))
         .await;
 }
 

@@ -275,6 +275,7 @@ async fn open_logs(
 
     if has_data_dir {
         shared_settings::check_data_dir(config)?;
+        super::abandoned_data::record_last_system(config);
     }
 
     let raft = Raft::start(local, config, &stores.replicated).await?;

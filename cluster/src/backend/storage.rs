@@ -299,7 +299,7 @@ impl Stores {
 
     /// Refuses a node without a cluster name if either store belongs to another system.
     async fn check_system(&self, config: &Config) -> Result<(), ClusterError> {
-        let Some(own) = &config.system_name else {
+        let Some(own) = config.required_system() else {
             return Ok(());
         };
 
@@ -310,10 +310,10 @@ impl Stores {
         Ok(())
     }
 
-    /// Records the system of a node without a cluster name, which [`claim`](Self::claim) has
+    /// Records the system of a node with the default cluster name, which [`claim`](Self::claim) has
     /// accepted. No other process can have opened the stores since.
     pub(super) async fn record_system(&self, config: &Config) -> Result<(), ClusterError> {
-        let Some(own) = &config.system_name else {
+        let Some(own) = config.claiming_system() else {
             return Ok(());
         };
 
@@ -324,7 +324,7 @@ impl Stores {
             }
 
             let mut batch = WriteBatch::default();
-            batch.put(SYSTEM_KEYSPACE, SYSTEM_INDEX, own.clone().into_bytes());
+            batch.put(SYSTEM_KEYSPACE, SYSTEM_INDEX, own.into());
             let written = store.journal(CLUSTER_NAME).write(batch).await;
             written.map_err(|error| ClusterError::start("the journals", error))?;
         }

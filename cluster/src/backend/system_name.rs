@@ -3,9 +3,9 @@
 //! # Design
 //!
 //! All such services have the same default name. Deriving it from the system's name instead would
-//! hide the data that is stored under the default. So the first node without a cluster name records
-//! the name of its system with the data, and nodes of other systems are refused. A node with a
-//! cluster name neither reads nor writes that record, which makes the name the remedy.
+//! hide the data that is stored under the default. So the first node with that name records the
+//! name of its system with the data, and nodes of other systems are refused. A node that sets the
+//! name is never refused, which makes that the remedy.
 //!
 //! The data directory, etcd and PostgreSQL each have their own record. A node checks it before its
 //! first write, and writes it only after the store has accepted its other settings, so that a

@@ -50,6 +50,10 @@ pub(crate) fn export(
     progress: Progress<'_>,
 ) -> Result<Transfer, Failure> {
     check(config)?;
+    super::abandoned_data::check_directory(config)?;
+    #[cfg(feature = "postgres")]
+    tokio::runtime::Handle::current().block_on(super::abandoned_data::check_database(config))?;
+
     if path.symlink_metadata().is_ok() {
         return Err(FILE_EXISTS.into());
     }

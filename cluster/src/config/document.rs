@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use greenroom_resilience::unstable::parsing;
@@ -67,7 +67,7 @@ document! {
     cluster: ClusterSection {
         name: String => cluster_name = text,
         id: u32 => cluster_id = cluster_id,
-        secret: Secret => secret = |Secret(secret)| Ok(Password(secret)),
+        secret: Secret => secret = |secret| credential(secret).map(Password),
         voters: BTreeMap<String, toml::Value> => voters = voters,
         expected_voters: CountOrNames => expected_voters = CountOrNames::check,
         must_exist: bool => must_exist = Ok,
@@ -125,7 +125,7 @@ document! {
     }
     admin: AdminSection {
         listen: String => admin.listen = admin_listen,
-        token: Secret => admin.token = |Secret(token)| Ok(token),
+        token: Secret => admin.token = credential,
         token_file: String => admin.token_file = credential_path,
         allow_writes: bool => admin.allow_writes = Ok,
     }
@@ -204,6 +204,15 @@ fn path(path: String) -> Result<PathBuf, String> {
     }
 
     text(path).map(PathBuf::from)
+}
+
+/// Refuses the path of a file, which anyone could guess.
+fn credential(Secret(text): Secret) -> Result<String, String> {
+    let path = Path::new(&text);
+    if path.is_absolute() && path.exists() {
+        return Err("expected the contents of a file, found its path".to_owned());
+    }
+    Ok(text)
 }
 
 fn credential_path(text: String) -> Result<super::CredentialPath, String> {

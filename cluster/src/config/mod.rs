@@ -35,9 +35,11 @@ pub(crate) use expected_voters::ExpectedVoters;
 pub(crate) use health::HealthConfig;
 #[cfg(feature = "kubernetes")]
 pub(crate) use kubernetes::KubernetesConfig;
-pub(crate) use origins::Reading;
+pub(crate) use origins::{Alternative, Reading};
 #[cfg(feature = "postgres")]
 pub(crate) use postgres::Adjustment;
-pub(crate) use settings::{BackendKind, Config, TlsConfig};
+#[cfg(any(feature = "etcd", feature = "postgres"))]
+pub(crate) use settings::DEFAULT_CLUSTER_NAME;
+pub(crate) use settings::{BackendKind, Config, DEFAULT_DATA_DIR, TlsConfig};
 
 use credential_path::CredentialPath;

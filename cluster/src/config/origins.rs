@@ -14,17 +14,24 @@ pub(crate) struct Origins(BTreeMap<&'static str, Origin>);
 #[derive(Debug, Clone)]
 struct Origin {
     place: String,
-    reading: Reading,
+    /// Whether the value is from a variable that the program has not passed.
+    is_by_default: bool,
+    /// The text of the variable, if it had to be trimmed and selects where the data is.
+    untrimmed: Option<String>,
 }
 
-/// How the value of a key differs from what the program has passed to the builder.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A step by which a variable has got its effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reading {
-    Literal,
-    /// The program has passed this text, which was trimmed.
-    Trimmed(String),
-    /// The program has passed nothing, and the value is from a variable of the process.
+    /// It was read although the program has not passed it.
     ByDefault,
+    Trimmed,
+}
+
+/// The value that a key would have without one [`Reading`].
+pub(crate) struct Alternative {
+    pub(crate) value: String,
+    pub(crate) reading: Reading,
 }
 
 impl Origins {
@@ -32,27 +39,47 @@ impl Origins {
     pub(crate) fn record(&mut self, key: &'static str, place: String) {
         self.0.retain(|known, _| !is_within(known, key));
 
-        let reading = Reading::Literal;
-        self.0.insert(key, Origin { place, reading });
+        let origin = Origin {
+            place,
+            is_by_default: false,
+            untrimmed: None,
+        };
+        self.0.insert(key, origin);
     }
 
-    /// Records how the latest value of `key` was read.
-    pub(super) fn mark(&mut self, key: &str, reading: Reading) {
+    /// Records that the latest value of `key` is from a variable that the program has not passed.
+    pub(super) fn mark_by_default(&mut self, key: &str) {
         if let Some(origin) = self.0.get_mut(key) {
-            origin.reading = reading;
+            origin.is_by_default = true;
         }
     }
 
     /// Records that the latest value of `key` was `written` before it was trimmed.
     pub(super) fn mark_trimmed(&mut self, key: &str, written: &str) {
-        if LOCATION_KEYS.contains(&key) {
-            self.mark(key, Reading::Trimmed(written.to_owned()));
+        if LOCATION_KEYS.contains(&key)
+            && let Some(origin) = self.0.get_mut(key)
+        {
+            origin.untrimmed = Some(written.to_owned());
         }
     }
 
-    /// Returns how `key` was read, unless it has its default.
-    pub(crate) fn reading(&self, key: &str) -> Option<&Reading> {
-        self.0.get(key).map(|origin| &origin.reading)
+    pub(crate) fn is_by_default(&self, key: &str) -> bool {
+        self.0.get(key).is_some_and(|origin| origin.is_by_default)
+    }
+
+    /// Returns the values that `key` would have if its variable were not trimmed, or not read.
+    pub(crate) fn alternatives(&self, key: &str, default: &str) -> Vec<Alternative> {
+        let untrimmed = self.0.get(key).and_then(|origin| origin.untrimmed.clone());
+        let unread = self.is_by_default(key).then(|| default.to_owned());
+
+        let values = [(untrimmed, Reading::Trimmed), (unread, Reading::ByDefault)];
+        let present = |(value, reading): (Option<_>, _)| {
+            Some(Alternative {
+                value: value?,
+                reading,
+            })
+        };
+        values.into_iter().filter_map(present).collect()
     }
 
     /// Returns whether a source has set `key` by itself, and not as part of its section.
@@ -60,9 +87,11 @@ impl Origins {
         self.0.contains_key(key)
     }
 
-    /// Returns whether a source has set `key`, by itself or as part of its section.
-    pub(super) fn covers(&self, key: &str) -> bool {
-        self.0.keys().any(|known| is_within(key, known))
+    /// Returns the place that has set `key`, by itself or as part of its section.
+    pub(super) fn place_of(&self, key: &str) -> Option<&str> {
+        let section = || self.0.iter().find(|(known, _)| is_within(key, known));
+        let origin = self.0.get(key).or_else(|| Some(section()?.1))?;
+        Some(&origin.place)
     }
 
     /// Adds to an error about a key or a section the places that set it. Such an error can only be

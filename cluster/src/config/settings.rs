@@ -20,6 +20,9 @@ use super::origins::Origins;
 use super::postgres::PostgresConfig;
 use crate::error::ClusterError;
 
+pub(crate) const DEFAULT_CLUSTER_NAME: &str = "greenroom";
+pub(crate) const DEFAULT_DATA_DIR: &str = "greenroom-data";
+
 /// The most shards: four for each node of the largest cluster.
 const MAX_SHARDS: u32 = 4_096;
 
@@ -59,7 +62,7 @@ impl BackendKind {
 pub(crate) struct Config {
     pub(crate) admin: AdminConfig,
     pub(crate) cluster_name: String,
-    /// The name of a starting node's system, unless a source has set `cluster_name`.
+    /// The name of a starting node's system. The `greenroom` command has none.
     pub(crate) system_name: Option<String>,
     pub(crate) cluster_id: u8,
     pub(crate) secret: Option<Password>,
@@ -86,6 +89,7 @@ pub(crate) struct Config {
     pub(crate) weight: u32,
     pub(crate) two_phase: TwoPhaseConfig,
     pub(crate) origins: Origins,
+    pub(crate) has_read_process_env: bool,
     /// Checks what the node does, if it runs in a simulation.
     #[cfg(feature = "testkit")]
     pub(crate) monitor: Option<crate::monitor::NodeMonitor>,
@@ -105,7 +109,7 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             admin: AdminConfig::default(),
-            cluster_name: "greenroom".to_owned(),
+            cluster_name: DEFAULT_CLUSTER_NAME.to_owned(),
             system_name: None,
             cluster_id: 0,
             secret: None,
@@ -117,7 +121,7 @@ impl Default for Config {
             has_generated_name: false,
             listen: None,
             advertise: None,
-            data_dir: "greenroom-data".into(),
+            data_dir: DEFAULT_DATA_DIR.into(),
             disk: DiskConfig::default(),
             memory: MemoryConfig::default(),
             insecure: false,
@@ -131,6 +135,7 @@ impl Default for Config {
             weight: 1,
             two_phase: TwoPhaseConfig::default(),
             origins: Origins::default(),
+            has_read_process_env: false,
             #[cfg(feature = "testkit")]
             monitor: None,
         }
@@ -183,12 +188,18 @@ impl Config {
         }
     }
 
-    /// Lets the name of the node's system identify its service, unless a source has named the
-    /// cluster. Call it once all sources have been applied.
-    pub(crate) fn apply_system_name(&mut self, name: &str) {
-        if !self.origins.has("cluster.name") {
-            self.system_name = Some(name.to_owned());
-        }
+    /// Returns the system that becomes the owner of data that has none yet. Only the default
+    /// cluster name needs an owner, whether or not a source has set it.
+    pub(crate) fn claiming_system(&self) -> Option<&str> {
+        let has_default_name = self.cluster_name == DEFAULT_CLUSTER_NAME;
+        self.system_name.as_deref().filter(|_| has_default_name)
+    }
+
+    /// Returns the system that the data and the peers must belong to, unless a source has named the
+    /// cluster.
+    pub(crate) fn required_system(&self) -> Option<&str> {
+        let is_named = self.origins.has("cluster.name");
+        self.system_name.as_deref().filter(|_| !is_named)
     }
 
     /// Checks the settings that concern neither addresses nor files.

@@ -3,8 +3,10 @@
 use std::env::vars_os;
 use std::ffi::OsStr;
 
+use greenroom_resilience::logging;
+
 use super::document::KEYS;
-use super::origins::{Reading, invalid};
+use super::origins::invalid;
 use super::settings::Config;
 use crate::error::ClusterError;
 
@@ -15,13 +17,8 @@ const PREFIX: &str = "GREENROOM__";
 /// The keys whose values are chosen by another system, and can have any characters.
 const FREE_TEXT: [&str; 1] = ["etcd.password"];
 
-/// The keys whose values can contain a password or be random text.
-const CREDENTIALS: [&str; 4] = [
-    "admin.token",
-    "cluster.secret",
-    "postgres.databases",
-    "postgres.url",
-];
+/// The keys in whose values a password can look like a comment.
+const CAN_HAVE_PASSWORD: [&str; 2] = ["postgres.databases", "postgres.url"];
 
 const QUOTES: [(char, char); 4] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')];
 
@@ -48,12 +45,22 @@ impl Config {
                 continue;
             };
 
-            if !self.origins.covers(&variable.key) {
-                variable.apply(self)?;
-                self.origins.mark(&variable.key, Reading::ByDefault);
+            match self.origins.place_of(&variable.key) {
+                None => {
+                    variable.apply(self)?;
+                    self.origins.mark_by_default(&variable.key);
+                }
+                Some(place) if place != variable.origin => logging::warn!(
+                    variable = %name.display(),
+                    set_in = place,
+                    "ignoring a variable, because the program sets its key"
+                ),
+                // The program has passed it.
+                Some(_) => {}
             }
         }
 
+        self.has_read_process_env = true;
         Ok(())
     }
 }
@@ -126,6 +133,11 @@ fn trim(text: &str) -> &str {
 
 /// Returns the value of `key` that the author of `written` has meant, or why that is not clear.
 fn clean<'a>(key: &str, written: &'a str) -> Result<&'a str, &'static str> {
+    // Otherwise the other variables would be lost, and an error could quote a secret among them.
+    if written.contains(PREFIX) {
+        return Err("the value includes other variables; put each into an assignment of its own");
+    }
+
     if FREE_TEXT.contains(&key) {
         let text = written.trim_start_matches('\u{feff}');
         return Ok(text.trim_end_matches(['\r', '\n']));
@@ -134,15 +146,43 @@ fn clean<'a>(key: &str, written: &'a str) -> Result<&'a str, &'static str> {
     let text = trim(written);
     let is_quoted =
         |(open, close): &(char, char)| text.starts_with(*open) && text.ends_with(*close);
+
     if QUOTES.iter().any(is_quoted) {
         Err("the value is in quotes, which `docker --env-file` and others keep; remove them")
-    } else if CREDENTIALS.contains(&key) {
-        Ok(text)
-    } else if text.contains("$(") || text.contains("${") {
+    } else if has_reference(text) {
         Err("the value refers to a variable that was not expanded; define that one first")
-    } else if text.contains(" #") || text.contains("\t#") {
+    } else if has_comment(text) && !CAN_HAVE_PASSWORD.contains(&key) {
         Err("the value includes a comment; move that to a line of its own")
     } else {
         Ok(text)
     }
+}
+
+/// Returns whether `text` has `$(NAME)` or `${NAME}`, or starts with `$NAME`. A random secret can
+/// have a `$`, but hardly a whole reference.
+fn has_reference(text: &str) -> bool {
+    let is_name = |name: &str| {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+        name.len() > 1 && name.bytes().all(is_allowed)
+    };
+
+    let is_enclosed = |(open, close): (&str, &[char])| {
+        let mut names = text.split(open).skip(1);
+        names.any(|rest| {
+            rest.split_once(close)
+                .is_some_and(|(name, _)| is_name(name))
+        })
+    };
+
+    let bare = text
+        .strip_prefix('$')
+        .and_then(|rest| rest.split(['/', ':']).next());
+    let is_bare = bare.is_some_and(|name| is_name(name) && name == name.to_uppercase());
+
+    // A colon starts a default, as in `${PORT:-7000}`.
+    is_bare || is_enclosed(("$(", &[')'])) || is_enclosed(("${", &['}', ':']))
+}
+
+fn has_comment(text: &str) -> bool {
+    text.contains(" #") || text.contains("\t#")
 }

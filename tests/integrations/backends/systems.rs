@@ -62,6 +62,19 @@ impl Servers {
         }
     }
 
+    /// Leaves the servers as an earlier release did.
+    fn forget_owner(&self) {
+        if self.backend != Backend::EtcdAlone {
+            let table = format!("{SCHEMA}.greenroom_owners");
+            let delete = format!("DELETE FROM {table} WHERE name LIKE 'system %'");
+            self.postgres.psql(&delete);
+        }
+
+        if let Some(etcd) = &self.etcd {
+            etcd.etcdctl(&["del", "/greenroom/greenroom/system"]);
+        }
+    }
+
     /// Returns all that the servers store.
     fn contents(&self) -> String {
         let mut dump = self.postgres.client("pg_dump");
@@ -107,10 +120,13 @@ async fn check_ownership(backend: Backend) {
     };
     let explicit = || servers.node("n1").cluster_name("greenroom");
 
-    // An explicit name records nothing, so it leaves the data as an earlier release did.
-    assert_eq!(visit("tool", explicit()).await.unwrap_or(1), 1);
+    // A system that sets the default name becomes the owner too.
+    assert_eq!(visit("shop", explicit()).await.unwrap_or(1), 1);
+    let error = start_as("forum", servers.node("n9")).await.unwrap_err();
+    assert_refusal(&error, "shop", "forum");
 
-    // Neither does a node that is refused for another reason.
+    // A node that is refused for another reason does not.
+    servers.forget_owner();
     let resharded = servers.node("n9").toml("sharding.shard_count = 5");
     let error = start_as("forum", resharded).await.unwrap_err();
     assert_contains(&error, &["`sharding.shard_count`"]);
@@ -172,6 +188,7 @@ async fn one_of_the_systems_that_start_together_wins() {
         if backend == Backend::PostgresAlone {
             let explicit = servers.node("n1").cluster_name("greenroom");
             stop(&start_as("tool", explicit).await.unwrap()).await;
+            servers.forget_owner();
             servers.postgres.psql(SLOW_CLAIM);
         }
 

@@ -17,7 +17,7 @@ pub(super) async fn check(
     client: &Client,
     config: &Config,
 ) -> Result<Result<(), ClusterError>, StoreError> {
-    let Some(own) = &config.system_name else {
+    let Some(own) = config.required_system() else {
         return Ok(Ok(()));
     };
 
@@ -38,16 +38,21 @@ pub(super) async fn claim(
     client: &Client,
     config: &Config,
 ) -> Result<Result<(), ClusterError>, StoreError> {
-    let Some(own) = &config.system_name else {
+    let Some(own) = config.claiming_system() else {
         return Ok(Ok(()));
     };
 
     let key = client.key(KEY);
     let txn = Txn::new()
         .when([Compare::create_revision(&*key, CompareOp::Equal, 0)])
-        .and_then([TxnOp::put(&*key, &**own, None)])
+        .and_then([TxnOp::put(&*key, own, None)])
         .or_else([TxnOp::get(&*key, None)]);
-    compare(client, own, txn).await
+    let compared = compare(client, own, txn).await?;
+
+    Ok(match config.required_system() {
+        Some(_) => compared,
+        None => Ok(()),
+    })
 }
 
 /// Runs `txn`, and compares `own` with the value that it has read, if any.

@@ -97,9 +97,10 @@ pub(super) async fn within<T>(
     timeout(START_TIMEOUT, call).await.map_err(late)?
 }
 
-/// Records the system of a node without a cluster name, or refuses the node if another was first.
+/// Records the system of a node with the default cluster name. If another was first, it refuses a
+/// node that has not set that name.
 async fn claim_system(config: &Config, databases: &Databases) -> Result<(), ClusterError> {
-    let Some(own) = &config.system_name else {
+    let Some(own) = config.claiming_system() else {
         return Ok(());
     };
 
@@ -115,7 +116,10 @@ async fn claim_system(config: &Config, databases: &Databases) -> Result<(), Clus
 
     let owner = within(ClusterTables::claim_system(&postgres, own)).await;
     let owner = owner.map_err(|error| explain(config, &error))?;
-    system_name::compare(own, Some(&owner), Place::Postgres(&postgres))
+    match config.required_system() {
+        Some(own) => system_name::compare(own, Some(&owner), Place::Postgres(&postgres)),
+        None => Ok(()),
+    }
 }
 
 /// Adds the key and a remedy to an `error` with which a database could not be opened.

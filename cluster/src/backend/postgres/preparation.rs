@@ -99,16 +99,17 @@ pub(in crate::backend) async fn check_schema(config: &Config) -> Result<(), Clus
     }
 }
 
-/// Returns whether the database has a cluster named `cluster` that may be that of `system`.
+/// Returns whether the database has a cluster named `cluster` that may be that of this node.
 pub(in crate::backend) async fn has_data_of(
     config: &Config,
     cluster: &str,
-    system: &str,
 ) -> Result<bool, ClusterError> {
     let postgres = first_database(config)?.schema(&schema(cluster));
     let find = async {
         let owner = ClusterTables::system(&postgres).await?;
-        if owner.is_some_and(|owner| owner != system) {
+        if let (Some(owner), Some(own)) = (&owner, &config.system_name)
+            && owner != own
+        {
             return Ok(false);
         }
         ClusterTables::has_store(&postgres).await
@@ -129,7 +130,7 @@ async fn check_system(
     config: &Config,
     postgres: &Postgres,
 ) -> Result<Result<(), ClusterError>, PostgresError> {
-    let Some(own) = &config.system_name else {
+    let Some(own) = config.required_system() else {
         return Ok(Ok(()));
     };
 

@@ -3,6 +3,7 @@
 use greenroom_protocols::replicated_log::external::ClusterTables;
 
 use super::database::{explain, first_database};
+use crate::backend::abandoned_data;
 use crate::config::{BackendKind, Config};
 use crate::error::ClusterError;
 
@@ -15,6 +16,8 @@ pub(crate) async fn raise_cluster_id(config: &Config, id: u8) -> Result<String, 
                       settings of its nodes, or for another cluster, raise this key on all nodes";
         return Err(ClusterError::config("cluster.id", reason));
     }
+
+    abandoned_data::check_database(config).await?;
 
     let postgres = first_database(config)?;
     let location = postgres.location();

@@ -132,4 +132,10 @@ async fn secret_replaces_certificates_beyond_loopback_but_never_joins_them() {
     assert_contains(&error, &["`cluster.secret`", "accepts no secret"]);
     let error = refusal(builder().secret("hunter2")).await;
     assert_contains(&error, &["`cluster.secret`", "at least 32"]);
+
+    let file = [(
+        "GREENROOM__CLUSTER__SECRET",
+        std::env::current_exe().unwrap(),
+    )];
+    assert_contains(&refusal(builder().env(file)).await, &["found its path"]);
 }

@@ -38,12 +38,9 @@ async fn storage_belongs_to_the_first_system_without_a_cluster_name() {
         builder.toml("sharding.shard_count = 4")
     };
 
-    // An explicit name records nothing, so it leaves the data as an earlier release did.
-    assert_eq!(visit("tool", node().cluster_name("greenroom")).await, 1);
-
-    // Neither does a node that is refused for another reason.
-    let resharded = refusal(node().toml("sharding.shard_count = 5")).await;
-    assert_contains(&resharded, &["set it back"]);
+    // A system that sets the default name becomes the owner too.
+    assert_eq!(visit("forum", node().cluster_name("greenroom")).await, 1);
+    assert_owned_by_forum(node()).await;
 
     assert_eq!(visit("forum", node()).await, 2);
     assert_owned_by_forum(node()).await;

@@ -83,6 +83,10 @@ async fn reading_or_trimming_a_variable_never_abandons_a_directory() {
     }
     assert!(!home.path().join("volume").exists());
 
+    // The default directory is not the data of another service.
+    let forum = program().env("PROGRAM_NAME", "forum");
+    assert_eq!(forum.set("NODE__DATA_DIR", "forum").run(), "1");
+
     assert_eq!(
         program()
             .set("NODE__DATA_DIR", "./greenroom-data\r\n")
@@ -96,8 +100,18 @@ async fn reading_or_trimming_a_variable_never_abandons_a_directory() {
     {
         let untrimmed = || program().toml(r#"node.data_dir = "data\r""#);
         assert_eq!(untrimmed().run(), "1");
-        let error = passed().set("NODE__DATA_DIR", "data\r").run();
-        assert_contains(&error, &[r#""data""#, r#""data\r""#]);
+        for program in [passed(), program()] {
+            let error = program.set("NODE__DATA_DIR", "data\r").run();
+            assert_contains(&error, &[r#""data""#, r#""data\r""#]);
+        }
+
+        let path = home.path().join("data\r");
+        let export = Cluster::builder().env([("GREENROOM__NODE__DATA_DIR", path)]);
+        let export = export.export(home.path().join("export"), Vec::new(), |_| {});
+        assert_contains(
+            &export.await.unwrap_err().to_string(),
+            &["once it is trimmed"],
+        );
         assert_eq!(untrimmed().run(), "2");
     }
 }
@@ -112,17 +126,19 @@ async fn three_terminals_start_beside_the_data_of_one_node() {
 
     let home = TempDir::new().unwrap();
     let program = || Program::new("three_terminals_start_beside", home.path());
-    assert_eq!(program().run(), "1");
-
     let names = ["n1", "n2", "n3"];
     let voters = names.map(|name| format!("{name}={}", greenroom_support::ports::reserve()));
-    let mut terminals = names.map(|name| {
+    let terminal = |name| {
         let program = program().set("CLUSTER__VOTERS", &voters.join(","));
-        program
-            .set("NODE__NAME", name)
-            .set("NODE__DATA_DIR", name)
-            .spawn()
-    });
+        program.set("NODE__NAME", name).set("NODE__DATA_DIR", name)
+    };
+
+    // A node that has ignored these variables is the same node.
+    assert_eq!(terminal("n1").variables(Variables::Ignored).run(), "1");
+    assert_contains(&terminal("n1").run(), &["\"n1\"", "\"greenroom-data\""]);
+
+    assert_eq!(program().run(), "2");
+    let mut terminals = names.map(|name| terminal(name).spawn());
 
     let mut runs = terminals.each_mut().map(outcome);
     runs.sort();
@@ -133,6 +149,7 @@ async fn three_terminals_start_beside_the_data_of_one_node() {
 const VALUES: &[(&str, &str)] = &[
     ("CLUSTER__NAME", "shop"),
     ("CLUSTER__ID", "3"),
+    ("CLUSTER__SECRET", "$7(k${-x)a6c4f1d08b7e39255e0c1d7f3a9b"),
     ("CLUSTER__VOTERS", "a=a:1,b=b:1,c=c:1"),
     ("CLUSTER__EXPECTED_VOTERS", "3"),
     ("CLUSTER__MUST_EXIST", "true"),
@@ -167,7 +184,9 @@ async fn value_from_a_file_is_read_like_a_clean_one_or_refused_with_the_cause() 
             ("“@”", "in quotes"),
             ("@ # the default", "a comment"),
             ("$(POD_NAME)@", "not expanded"),
-            ("${HOME}@", "not expanded"),
+            ("${HOME:-/}@", "not expanded"),
+            ("$HOME/@", "not expanded"),
+            ("@\nGREENROOM__NODE__NAME=n1", "other variables"),
         ] {
             let error = refusal(builder(&form.replace('@', value))).await;
             assert_contains(&error, &[&name, cause]);
