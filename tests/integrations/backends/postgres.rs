@@ -186,14 +186,14 @@ async fn unusable_settings_are_refused_without_the_password() {
     let dir = TempDir::new().unwrap();
     let with = |url| node(dir.path(), "shop").env([("GREENROOM__POSTGRES__URL", url)]);
     for (url, expected) in [
-        ("mysql://ann:secret@db/shop", "must start with postgres://"),
-        ("postgres://ann:secret@db/shop?sslmod=require", "sslmod"),
-        ("postgres://ann:secret@127.0.0.1:1/shop", "the server runs"),
+        ("mysql://ann:hunter2@db/shop", "must start with postgres://"),
+        ("postgres://ann:hunter2@db/shop?sslmod=require", "sslmod"),
+        ("postgres://ann:hunter2@127.0.0.1:1/shop", "the server runs"),
     ] {
-        assert!(!format!("{:?}", with(url)).contains("secret"));
+        assert!(!format!("{:?}", with(url)).contains("hunter2"));
         let error = refusal(with(url)).await;
         assert_contains(&error, &["`postgres.url`", expected]);
-        assert!(!error.contains("secret"), "{error}");
+        assert!(!error.contains("hunter2"), "{error}");
     }
 
     let long_name = node(&dir.path().join("long"), &"n".repeat(54)).postgres("host=db");

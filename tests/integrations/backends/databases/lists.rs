@@ -99,7 +99,7 @@ async fn changed_lists_are_refused_and_nothing_is_written() {
 #[tokio::test]
 async fn malformed_lists_are_refused_without_the_password() {
     let dir = TempDir::new().unwrap();
-    let url = "postgres://ann:secret@db1,db2/shop";
+    let url = "postgres://ann:hunter2@db1,db2/shop";
     for (list, expected) in [
         (list(&[(url, "6-11"), (url, "0-5")]), "6-11 must start at 0"),
         (list(&[(url, "0-5"), (url, "5-11")]), "5-11 must start at 6"),
@@ -115,7 +115,7 @@ async fn malformed_lists_are_refused_without_the_password() {
             "entry 1: expected the first and the last shard",
         ),
         (
-            list(&[(url, "0-5"), ("mysql://ann:secret@db", "6-11")]),
+            list(&[(url, "0-5"), ("mysql://ann:hunter2@db", "6-11")]),
             "entry 2: invalid",
         ),
         (format!("[{url:?}]"), "entry 1: expected an array such as"),
@@ -123,10 +123,10 @@ async fn malformed_lists_are_refused_without_the_password() {
     ] {
         let from_text = node(dir.path(), "[]").toml(&format!("postgres.databases = {list}"));
         for builder in [node(dir.path(), &list), from_text] {
-            assert!(!format!("{builder:?}").contains("secret"));
+            assert!(!format!("{builder:?}").contains("hunter2"));
             let error = refusal(builder).await;
             assert_contains(&error, &["`postgres.databases`", expected]);
-            assert!(!error.contains("secret"), "{error}");
+            assert!(!error.contains("hunter2"), "{error}");
         }
     }
 
