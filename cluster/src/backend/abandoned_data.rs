@@ -35,8 +35,11 @@ pub(super) fn record_last_system(config: &Config) {
     options.write(true).create(true).truncate(true);
 
     // Without the file, the check only refuses more, so a full disk must not stop the node.
-    let file = options.open(config.data_dir.join(LAST_SYSTEM_FILE));
-    let _ = file.and_then(|mut file| file.write_all(system.as_bytes()));
+    let path = config.data_dir.join(LAST_SYSTEM_FILE);
+    let _ = (options.open(&path)).and_then(|mut file| file.write_all(system.as_bytes()));
+
+    // The `fsGroup` of a Pod opens existing files to the group.
+    let _ = private_files::restrict(&path);
 }
 
 /// Fails if the node has its data in a directory that `config` does not select, but would have

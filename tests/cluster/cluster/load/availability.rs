@@ -414,8 +414,13 @@ fn one_end_of_a_broken_link_gives_way() {
 }
 
 /// Returns the owners of the shards, and the leaders with their terms.
+/// Returns the owner of each shard and the leader of each log, once all logs have one.
 async fn assignment(sim: &Nodes) -> String {
-    let info = sim.cluster(0).await.inspect().await;
+    let inspect = async || sim.cluster(0).await.inspect().await;
+    let have_leaders = async || inspect().await.logs.values().all(Option::is_some);
+    eventually("all logs have a leader", have_leaders).await;
+
+    let info = inspect().await;
     format!("{:?} {:?}", info.shards, info.logs)
 }
 
