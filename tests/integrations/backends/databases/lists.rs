@@ -119,7 +119,6 @@ async fn malformed_lists_are_refused_without_the_password() {
             "entry 2: invalid",
         ),
         (format!("[{url:?}]"), "entry 1: expected an array such as"),
-        (format!("{url:?}"), "expected an array such as"),
     ] {
         let from_text = node(dir.path(), "[]").toml(&format!("postgres.databases = {list}"));
         for builder in [node(dir.path(), &list), from_text] {
@@ -128,6 +127,19 @@ async fn malformed_lists_are_refused_without_the_password() {
             assert_contains(&error, &["`postgres.databases`", expected]);
             assert!(!error.contains("hunter2"), "{error}");
         }
+    }
+
+    // In a variable, quotes are not syntax.
+    let quoted = format!("{url:?}");
+    let from_text = node(dir.path(), "[]").toml(&format!("postgres.databases = {quoted}"));
+    for (builder, expected) in [
+        (node(dir.path(), url), "expected an array such as"),
+        (node(dir.path(), &quoted), "the value is in quotes"),
+        (from_text, "expected an array such as"),
+    ] {
+        let error = refusal(builder).await;
+        assert_contains(&error, &["`postgres.databases`", expected]);
+        assert!(!error.contains("hunter2"), "{error}");
     }
 
     let both = node(dir.path(), &list(&[(url, "0-11")])).postgres(url);
