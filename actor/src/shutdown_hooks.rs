@@ -169,7 +169,7 @@ impl ShutdownHook {
 #[derive(Default)]
 pub(crate) struct ShutdownState {
     pub(crate) hooks: Vec<ShutdownHook>,
-    /// Whether the last phase has started, so that no further hook can run.
+    /// Whether the last hooks have started, so that no further one can run.
     is_closing: bool,
     /// The names of the hooks that were registered after that.
     pub(crate) skipped_hooks: Vec<String>,
@@ -193,10 +193,15 @@ impl ShutdownState {
 
     /// Removes and returns the hooks of `phase`, and those that came too late for an earlier one.
     pub(crate) fn start_phase(&mut self, phase: ShutdownPhase) -> Vec<ShutdownHook> {
-        self.is_closing = phase == ShutdownPhase::Close;
         self.hooks
             .extract_if(.., |hook| hook.phase <= phase)
             .collect()
+    }
+
+    /// Removes and returns the hooks that were registered during the last phase, and refuses more.
+    pub(crate) fn close(&mut self) -> Vec<ShutdownHook> {
+        self.is_closing = true;
+        std::mem::take(&mut self.hooks)
     }
 }
 

@@ -57,8 +57,9 @@ impl Drop for DropHooksOnDrop {
 impl System {
     /// Registers `hook` to run in the given shutdown `phase`, for at most `timeout`.
     ///
-    /// If that phase has started already, the hook runs in the next one. If there is none, or the
-    /// hook panics or times out, that is logged and its `name` is listed in the [`ShutdownError`].
+    /// If that phase has started already, the hook runs in the next one, or right after the last.
+    /// If it comes later still, panics or times out, that is logged and its `name` is listed in the
+    /// [`ShutdownError`].
     ///
     /// ```
     /// # use std::time::Duration;
@@ -87,7 +88,7 @@ impl System {
         if skipped.is_some() {
             logging::warn!(
                 hook = name,
-                "shutdown hook is skipped, because it was registered after the last phase began"
+                "shutdown hook is skipped, because it was registered after the last phase"
             );
         }
     }
@@ -248,6 +249,11 @@ impl System {
         let failed = self
             .run_phase(ShutdownPhase::Close, deadlines.close_hooks)
             .await;
+        error.failed_hooks.extend(failed);
+
+        // A component that was still starting has registered its hooks while the others closed.
+        let late = environment.shutdown.lock().close();
+        let failed = run_hooks(late, &environment.spawner, deadlines.close_hooks).await;
         error.failed_hooks.extend(failed);
 
         let skipped = std::mem::take(&mut environment.shutdown.lock().skipped_hooks);

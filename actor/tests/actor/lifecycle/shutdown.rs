@@ -149,15 +149,17 @@ async fn late_hook_runs_in_the_next_phase_or_is_reported() {
     harness.spawn(&system, &spec("a").stop_delay(secs(2))).await;
     system.stop();
 
-    // The actors stop for 2 s, and the `Close` hooks then run for 2 s.
+    // The actors stop for 2 s, the `Close` hooks run for 2 s, and then those that came meanwhile.
     sleep(secs(1)).await;
     register(ShutdownPhase::Drain, "late");
+    sleep(secs(2)).await;
+    register(ShutdownPhase::Announce, "quite late");
     sleep(secs(2)).await;
     register(ShutdownPhase::Close, "too late");
 
     let error = system.shutdown().await.unwrap_err();
     assert_eq!(error.failed_hooks, ["too late"]);
-    assert_eq!(harness.take_matching(&["late"]), ["late"]);
+    assert_eq!(harness.take_matching(&["late"]), ["late", "quite late"]);
 }
 
 #[tokio::test(start_paused = true)]
