@@ -30,12 +30,13 @@ pub struct Task {
     /// 32 hexadecimal digits that are the same for all attempts, and that no other task has.
     ///
     /// Keys differ between entities, between the tasks of one command, and between the ticks of a
-    /// timer. A request ID that is used again after its retention leads to new keys.
+    /// timer. A request ID that is used again after its retention leads to new keys, unless it has
+    /// not started work with that command for 400 more days.
     ///
-    /// After a restore, a command can run a second time. `docs/protocols/tasks.md#after-a-restore`
-    /// says which commands then give their work the same keys, and the keys of a saga's own steps
-    /// follow the same rules. Work is recognized the second time by these parts, and so is all that
-    /// it leads to:
+    /// After a restore, a command can run a second time. `docs/cluster/backup.md` says which
+    /// commands then give their work the same keys, and the keys of a saga's own steps follow the
+    /// same rules. Work is recognized the second time by these parts, and so is all that it leads
+    /// to:
     ///
     /// | Work | Is the same if it has the same |
     /// | --- | --- |
@@ -53,7 +54,7 @@ pub struct Task {
     /// was due before an operator resumed the tasks, and work that follows from it so soon that the
     /// lost cluster had the time for it too. The delays of timers and the durations of successful
     /// attempts count toward that time, but retries do not. A call or a signal that arrives after
-    /// the resumption is never in doubt, even if a client repeats it.
+    /// the resumption is never in doubt, even if a client repeats it. Its work keeps its keys.
     pub may_be_repeat: bool,
 }
 

@@ -119,7 +119,8 @@ impl DurableConfig {
     }
 
     /// Sets the most stored request IDs of which the entities in memory keep a hash, at about 8
-    /// bytes each. With those, a new ID needs no lookup in the store. Default: 10,000,000.
+    /// bytes each. With those, a new ID needs no lookup in the store. Up to half of them can be
+    /// [traces](crate::Call::request_id). Default: 10,000,000.
     pub const fn max_cached_request_ids(mut self, count: usize) -> Self {
         self.max_cached_request_ids = count;
         self

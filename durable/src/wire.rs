@@ -340,8 +340,10 @@ pub(crate) enum Updates {
     /// The state at a revision.
     State(u64, Bytes),
     Events(Vec<Bytes>),
-    /// The next event has been deleted.
+    /// The next event has been deleted, or a restore has lost the subscriber's revision.
     Missed,
+    /// Nothing has changed up to this [floor](crate::store::records::revision).
+    Jump(u64),
 }
 
 /// A request about the parked message at `position`.

@@ -86,7 +86,13 @@ pub(super) async fn history(
         .await
         .map_err(failed)?;
 
-    let after = after.unwrap_or_else(|| last.saturating_sub(PAGE_LEN as u64));
+    let after = match after {
+        Some(after) => after,
+        None => runtime
+            .start_of_page(&entity_type, &key, last, PAGE_LEN as u64)
+            .await
+            .map_err(failed)?,
+    };
     let events = runtime
         .encoded_history(&entity_type, &key, after, PAGE_LEN)
         .await

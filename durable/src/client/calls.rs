@@ -217,6 +217,12 @@ impl<R> Call<R> {
     /// A repeat is compared with the stored command after both are decoded, so it is still
     /// recognized after a change of the schema. If the stored one cannot be decoded, as after some
     /// rollbacks, a command with its ID fails with the reason, and has no effect.
+    ///
+    /// The [idempotency keys](crate::Task::idempotency_key) of the tasks, messages, timers and
+    /// sagas that the command starts follow from the ID and the command, so a repeat after a
+    /// restore leads to the same keys. Such a command leaves a *trace*, a small record with a hash
+    /// of both, which outlasts the retention by 400 days. If the ID is used again in that time, it
+    /// leads to new keys.
     #[doc(alias = "idempotency_key")]
     pub fn request_id(mut self, id: impl Into<String>) -> Self {
         if let Some(unsent) = &mut self.unsent {

@@ -12,8 +12,10 @@ use crate::error::CommandError;
 use crate::runtime::EntityRuntime;
 use crate::schedule::system_time;
 use crate::store::Scan;
+use crate::store::records::revision::{floor_of, jump_before};
 use crate::store::records::{
-    EntityKeys, Marks, StoredEvent, decode, decode_listing, last_number, listed_after, successor,
+    EntityKeys, Marks, StoredEvent, StoredSnapshot, decode, decode_listing, last_number,
+    listed_after, successor,
 };
 
 /// The most shards whose keys are read at once.
@@ -26,7 +28,8 @@ const REPLAY_LEN: usize = 128;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RecordedEvent<Event> {
-    /// Counts from 1, and continues if the entity is deleted and created again.
+    /// Counts from 1, and continues if the entity is deleted and created again. After a restore or
+    /// an import, it continues above the cluster ID times 2^36.
     pub number: u64,
     /// When its command started, by the wall clock of the entity's node.
     pub time: SystemTime,
@@ -39,7 +42,7 @@ impl<E: DurableEntity> DurableEntities<E> {
     /// or fewer at the end. Start with 0, and continue with the last number.
     ///
     /// It includes the events of all commands that have replied, and does not activate the entity.
-    /// Numbers are missing where the retention has deleted events. See
+    /// Numbers are missing where the retention has deleted events, and at a restore. See
     /// `docs/protocols/events.md#history`.
     ///
     /// # Errors
@@ -198,6 +201,33 @@ impl EntityRuntime {
         })
     }
 
+    /// Returns the number after which the history of an entity has `count` events up to `last`, or
+    /// all of them if it has fewer.
+    #[doc(hidden)]
+    pub fn start_of_page<'a>(
+        &'a self,
+        name: &'a str,
+        key: &'a str,
+        mut last: u64,
+        mut count: u64,
+    ) -> BoxFuture<'a, Result<u64, CommandError>> {
+        Box::pin(async move {
+            loop {
+                let floor = floor_of(last);
+                if floor == 0 || last - floor >= count {
+                    return Ok(last.saturating_sub(count));
+                }
+
+                count -= last - floor;
+                last = self.predecessor(name, key, floor + 1).await?;
+                if last >= floor {
+                    // The entity has been deleted since the jump.
+                    return Ok(last);
+                }
+            }
+        })
+    }
+
     /// Fails if `key` is invalid, or the cluster has no such type.
     pub(super) async fn check_address(
         &self,
@@ -226,6 +256,32 @@ impl EntityRuntime {
         Ok(marks.map_or(0, |marks| marks.deleted))
     }
 
+    /// Returns the revision that the event `number` of the entity `key` was applied to.
+    async fn predecessor(&self, name: &str, key: &str, number: u64) -> Result<u64, CommandError> {
+        let Some(floor) = jump_before(number) else {
+            return Ok(number - 1);
+        };
+
+        let shard = self.sharding().shard_of(key);
+        let jump = EntityKeys(key).jump(floor);
+        match self.node().read_one(name, shard, jump).await? {
+            Some(revision) => decode(&revision).map_err(CommandError::Response),
+            None => self.last_deletion(name, key).await,
+        }
+    }
+
+    /// Returns the revision of the snapshot of the entity `key`, or 0.
+    async fn last_snapshot(&self, name: &str, key: &str) -> Result<u64, CommandError> {
+        let shard = self.sharding().shard_of(key);
+        let record = EntityKeys(key).snapshot();
+        let Some(record) = self.node().read_one(name, shard, record).await? else {
+            return Ok(0);
+        };
+
+        let snapshot: StoredSnapshot<'_> = decode(&record).map_err(CommandError::Response)?;
+        Ok(snapshot.revision)
+    }
+
     /// Passes the events that make up the state at `revision` to `apply`, and returns whether the
     /// store had all of them.
     pub(super) fn replay<'a>(
@@ -236,27 +292,37 @@ impl EntityRuntime {
         apply: &'a mut ApplyEvent<'_>,
     ) -> BoxFuture<'a, Result<bool, CommandError>> {
         Box::pin(async move {
-            let mut last = self.last_deletion(name, key).await?;
+            let deleted = self.last_deletion(name, key).await?;
+            let mut last = deleted;
 
             while last < revision {
                 let len = (revision - last).min(REPLAY_LEN as u64);
-                let events = self.encoded_history(name, key, last, len as usize).await?;
-                let expected = last + 1..=last + len;
-                let is_complete = events.iter().map(|event| event.number).eq(expected);
-                if !is_complete {
-                    return Ok(false);
+                let mut events = self.encoded_history(name, key, last, len as usize).await?;
+                events.retain(|recorded| recorded.number <= revision);
+                if events.is_empty() {
+                    break;
                 }
 
                 for recorded in events {
+                    if self.predecessor(name, key, recorded.number).await? != last {
+                        return Ok(false);
+                    }
                     apply(&recorded.event).map_err(CommandError::Response)?;
+                    last = recorded.number;
                 }
-                last += len;
 
                 // A local store can answer without waiting.
                 tokio::task::yield_now().await;
             }
 
-            Ok(last == revision)
+            let is_at_floor = last < revision && revision == floor_of(revision);
+            if !is_at_floor {
+                return Ok(last == revision);
+            }
+
+            // No event has that number, and only these two can have removed the last ones.
+            let snapshot = self.last_snapshot(name, key).await?;
+            Ok(snapshot <= last && self.last_deletion(name, key).await? == deleted)
         })
     }
 

@@ -44,9 +44,10 @@ pub struct Subscription<E> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Update<State, Event> {
     /// The whole state, which replaces all earlier updates. It is the first update, and follows
-    /// again if the entity or the subscriber's next event has been deleted, or an operator rebuilds
-    /// the entity while the subscriber waits. An entity without events sends its latest state after
-    /// each change, and may skip states in between.
+    /// again if the entity or the subscriber's next event has been deleted, a restore has lost the
+    /// subscriber's revision, or an operator rebuilds the entity while the subscriber waits. An
+    /// entity without events sends its latest state after each change, and may skip states in
+    /// between.
     State(State),
     /// The event that follows the previous update.
     Event(Event),
@@ -66,8 +67,8 @@ impl<E: DurableEntity> EntityRef<E> {
 
 impl<E: DurableEntity> Subscription<E> {
     /// Continues after the [`revision`](Self::revision) of an earlier subscription to the same
-    /// entity, from any node. If the events that follow it have been deleted, or the entity has not
-    /// reached it, the next update is the whole state.
+    /// entity, from any node. If the events that follow it have been deleted, the entity has not
+    /// reached it, or a restore has lost it, the next update is the whole state.
     pub fn resume_after(&mut self, revision: u64) {
         self.revision = Some(revision);
         self.events.clear();
@@ -121,6 +122,7 @@ impl<E: DurableEntity> Subscription<E> {
                     self.events = events.into();
                 }
                 Updates::Missed => self.revision = None,
+                Updates::Jump(floor) => self.revision = Some(floor),
             }
         }
     }

@@ -11,7 +11,7 @@ use crate::shard::context::CommitContext;
 use crate::shard::queue::dispatchable;
 use crate::shard::state::Ownership;
 use crate::store::Page;
-use crate::store::records::{Position, Queued, ShardKey, decode};
+use crate::store::records::{Position, Queued, ShardKey, Trim, decode};
 use crate::wire::Refusal;
 
 /// What a read of an [`UnreadSpan`] has found.
@@ -36,6 +36,15 @@ impl DueEntries {
         };
         let rest = next.map(|first| UnreadSpan { first, ..span });
         Ok(Self { entries, rest })
+    }
+
+    pub(crate) fn trims_mut(&mut self) -> impl Iterator<Item = &mut Trim> {
+        self.entries
+            .iter_mut()
+            .filter_map(|(_, entry)| match entry {
+                Queued::Trim(trim) => Some(trim),
+                _ => None,
+            })
     }
 }
 

@@ -85,7 +85,7 @@ pub(crate) fn fit_message(mut updates: Updates, name: &str, key: &str) -> Result
             let fitting = count_fitting(events);
             events.truncate(fitting);
         }
-        Updates::State(..) | Updates::Missed => {}
+        Updates::State(..) | Updates::Missed | Updates::Jump(_) => {}
     }
 
     Ok(updates)

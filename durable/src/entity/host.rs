@@ -12,7 +12,7 @@ use super::activation::request_filter::FilterUsage;
 use super::actor::EntityActor;
 use super::cache::StateCache;
 use super::definition::DurableEntity;
-use super::instance::{EntityType, Factory, IsRepeat, erase};
+use super::instance::{CanonicalCommand, EntityType, Factory, IsRepeat, erase};
 use crate::attempt::TaskKind;
 use crate::capability::Capability;
 use crate::config::DurableConfig;
@@ -30,6 +30,7 @@ pub(crate) struct EntityHost {
     pub(super) registered: Arc<RegisteredType>,
     pub(super) factory: Box<Factory>,
     pub(super) is_repeat: IsRepeat,
+    pub(super) canonical_command: CanonicalCommand,
     /// See [`DurableEntity::KEEPS_MARKS`].
     pub(super) keeps_marks: bool,
     pub(super) cache: Arc<StateCache>,
@@ -94,6 +95,7 @@ impl EntityRuntime {
                 registered: Arc::clone(&registered),
                 factory: entity_type.factory,
                 is_repeat: entity_type.is_repeat,
+                canonical_command: entity_type.canonical_command,
                 keeps_marks: entity_type.keeps_marks,
                 cache: StateCache::new(&self.node().memory),
                 request_filters: Arc::default(),

@@ -26,10 +26,14 @@ pub(crate) type Factory = dyn Fn(&str) -> Result<Box<dyn AnyInstance>, CodecErro
 /// one.
 pub(crate) type IsRepeat = fn(&[u8], &[u8]) -> Result<bool, CodecError>;
 
+/// Returns the [canonical](codec::canonical) form of a command.
+pub(crate) type CanonicalCommand = fn(&[u8]) -> Result<Vec<u8>, CodecError>;
+
 /// The functions of an entity type that its host needs. They run user code and can panic.
 pub(crate) struct EntityType {
     pub(crate) factory: Box<Factory>,
     pub(crate) is_repeat: IsRepeat,
+    pub(crate) canonical_command: CanonicalCommand,
     pub(crate) commands: CommandCodec,
     pub(crate) task_kinds: Vec<TaskKind>,
     pub(crate) capabilities: BTreeSet<Capability>,
@@ -89,6 +93,7 @@ pub(crate) fn erase<E: DurableEntity>(
     EntityType {
         factory,
         is_repeat,
+        canonical_command: |command| codec::canonical(&decode_command::<E>(command)?),
         commands: CommandCodec {
             handler_name: |command| Some(E::describe(&decode_command::<E>(command).ok()?)),
             migrate_reply: migrate_reply::<E>,

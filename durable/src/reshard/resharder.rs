@@ -10,6 +10,7 @@ use super::feeds::{Emit, Feeds};
 use crate::sagas::{PARTITIONS, key_of};
 use crate::schedule::MAX_MILLIS;
 use crate::shard::queue::projection_of;
+use crate::shard::tail::join_expiries;
 use crate::store::record_kind::RecordKind;
 use crate::store::records::{
     MessageId, Position, Queued, ShardKey, StoredCursor, StoredParked, TailEntry, decode, encode,
@@ -137,24 +138,22 @@ impl Resharder {
         Ok(())
     }
 
-    /// Moves the expiries in the tail of the old `shard` to the queues, at the latest due time.
+    /// Moves the expiries in the tail of the old `shard` to the queues.
     fn move_tail_expiries(&mut self, shard: usize, emit: &mut Emit<'_>) -> Result<(), Failure> {
-        let mut keys = Vec::new();
-        // A due time of 0 would be that of a message.
-        let mut last_due = 1;
-
+        let mut expiries = Vec::new();
         for entry in TailEntry::decode_all(&self.feeds.old[shard].tail) {
             match entry? {
-                TailEntry::Expiry { due, key } => {
-                    keys.push(Bytes::copy_from_slice(key));
-                    last_due = due.clamp(last_due, MAX_MILLIS);
-                }
+                TailEntry::Expiry { due, key } => expiries.push((due, key)),
                 TailEntry::Feed(_) | TailEntry::Reply { .. } => {}
             }
         }
 
         self.shard = shard as u32;
-        self.move_expiry(last_due, keys, emit)
+        for (due, keys) in join_expiries(expiries) {
+            // A due time of 0 would be that of a message.
+            self.move_expiry(due.clamp(1, MAX_MILLIS), keys, emit)?;
+        }
+        Ok(())
     }
 
     fn move_queued(

@@ -13,6 +13,7 @@ use super::feed::{Feed, Item, items_at};
 use super::queue::{Pending, Route};
 use super::tail::{Tail, feed_entries};
 use crate::invariant::{Violation, ensure};
+use crate::store::records::revision::floor_of;
 use crate::store::records::{CallId, Position, ShardKey, TailEntry, encode};
 use crate::store::{Owner, ShardWrite, TAIL};
 use crate::wire::{Finished, Refusal};
@@ -43,6 +44,11 @@ impl Ownership {
             owner,
             generation: 0,
         }
+    }
+
+    /// Returns the [floor](crate::store::records::revision) of the owner's cluster.
+    pub(crate) fn revision_floor(self) -> u64 {
+        floor_of(self.owner.epoch)
     }
 }
 
@@ -421,7 +427,7 @@ impl Shard {
     }
 
     /// Returns the commit of a checkpoint, which must be the next one.
-    pub(super) fn checkpoint(&mut self, position: impl FnOnce(u64) -> Position) -> Commit {
+    pub(super) fn checkpoint(&mut self, position: impl Fn(u64) -> Position) -> Commit {
         let number = Some(self.tail.number());
         let is_needed = |id| {
             let call = self.calls.get(&id);

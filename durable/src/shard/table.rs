@@ -315,7 +315,7 @@ impl ShardTable {
         ownership: Ownership,
         max_size: usize,
         now: Duration,
-        position: impl FnOnce(u64) -> Position,
+        position: impl Fn(u64) -> Position,
     ) -> Result<(), Refusal> {
         let shard = owned_mut(&mut self.shards, ownership)?;
         for deletion in shard.expire_calls(now, &mut self.sessions) {

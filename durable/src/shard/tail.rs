@@ -6,8 +6,8 @@
 //! triple the cost of a command. They are instead appended to the tail of the shard, which a store
 //! does once for all shards of a call. The owner has a copy, so only its successor reads it.
 //!
-//! A *checkpoint* turns a tail into one row of the feed and one entry of the queue. By then, nearly
-//! all of its replies are no longer needed, and are dropped.
+//! A *checkpoint* turns a tail into one row of the feed and one or two entries of the queue. By
+//! then, nearly all of its replies are no longer needed, and are dropped.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,6 +25,9 @@ const MAX_SIZE: usize = 3 << 10;
 
 /// The time after which a reply or an expiry causes a checkpoint, so that none stays forever.
 pub(crate) const MAX_TAIL_AGE: Duration = Duration::from_secs(30);
+
+/// The most milliseconds by which an expiry is delayed to share an entry of the queue.
+const MAX_EXPIRY_DELAY: u64 = 60 * 60 * 1_000;
 
 #[derive(Default)]
 pub(crate) struct Tail {
@@ -53,6 +56,25 @@ pub(crate) fn feed_entries(
         offset += entry.len();
         Some((start, entry))
     })
+}
+
+/// Joins the `expiries` of a tail that are due at about the same time. Returns the keys of each
+/// list, with the latest of their due times.
+pub(crate) fn join_expiries(mut expiries: Vec<(u64, &[u8])>) -> Vec<(u64, Vec<Bytes>)> {
+    expiries.sort_by_key(|(due, _)| *due);
+
+    let mut lists = Vec::new();
+    let mut rest = &expiries[..];
+    while let Some((first_due, _)) = rest.first() {
+        let len = rest.partition_point(|(due, _)| due - first_due <= MAX_EXPIRY_DELAY);
+        let (joined, later) = rest.split_at(len);
+        rest = later;
+
+        let (last_due, _) = joined[len - 1];
+        let keys = joined.iter().map(|(_, key)| Bytes::copy_from_slice(key));
+        lists.push((last_due, keys.collect()));
+    }
+    lists
 }
 
 impl Tail {
@@ -117,7 +139,7 @@ impl Tail {
         &mut self,
         feed_end: u64,
         is_needed: impl Fn(CallId) -> bool,
-        position: impl FnOnce(u64) -> Position,
+        position: impl Fn(u64) -> Position,
     ) -> Commit {
         let tail = std::mem::take(&mut self.bytes);
         self.since = None;
@@ -125,8 +147,7 @@ impl Tail {
         let mut row = Vec::with_capacity(tail.len());
         let mut replies = Vec::new();
         let mut calls = 0;
-        let mut expiring = Vec::new();
-        let mut last_due = 0;
+        let mut expiries = Vec::new();
 
         for entry in TailEntry::decode_all(&tail).flatten() {
             match entry {
@@ -136,10 +157,7 @@ impl Tail {
                     calls += 1;
                 }
                 TailEntry::Reply { .. } => {}
-                TailEntry::Expiry { due, key } => {
-                    expiring.push(Bytes::copy_from_slice(key));
-                    last_due = last_due.max(due);
-                }
+                TailEntry::Expiry { due, key } => expiries.push((due, key)),
             }
         }
 
@@ -148,8 +166,8 @@ impl Tail {
         if !row.is_empty() {
             commit.insert(feed_row(feed_end), row);
         }
-        if !expiring.is_empty() {
-            commit.enqueue(position(last_due), encode(&Queued::Expiry(expiring)));
+        for (due, keys) in join_expiries(expiries) {
+            commit.enqueue(position(due), encode(&Queued::Expiry(keys)));
         }
 
         // A few replies move to the next tail, which saves their record.
@@ -164,5 +182,22 @@ impl Tail {
         }
 
         commit
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn distant_expiries_do_not_delay_the_others() {
+        const YEAR: u64 = 365 * 24 * MAX_EXPIRY_DELAY;
+
+        let keys = |keys: [&'static str; 2]| keys.map(Bytes::from).to_vec();
+        let expiries = [(YEAR, "b"), (1, "a"), (YEAR + 9, "d"), (9, "c")];
+        let expiries = expiries.map(|(due, key)| (due, key.as_bytes()));
+
+        let lists = [(9, keys(["a", "c"])), (YEAR + 9, keys(["b", "d"]))];
+        assert_eq!(join_expiries(expiries.to_vec()), lists);
     }
 }

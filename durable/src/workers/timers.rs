@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use futures::future::{join, join_all};
+use futures::future::{join, join_all, try_join_all};
 use greenroom_protocols::host::Retry;
 use greenroom_resilience::logging;
 use tokio::time::timeout;
@@ -14,7 +14,8 @@ use crate::engine::DueEntries;
 use crate::handle::{OwnedShard, SharedEngine};
 use crate::shard::state::Ownership;
 use crate::store::Page;
-use crate::store::records::{Position, ShardKey};
+use crate::store::records::revision::floor_of;
+use crate::store::records::{EntityKeys, Position, ShardKey, Trim, last_number};
 use crate::wire::Refusal;
 
 /// How far ahead the next timer is sought first, in milliseconds. A store looks beyond the record
@@ -111,7 +112,28 @@ async fn read_due(
         find_next(shard, now, span.last_due),
     )
     .await;
-    DueEntries::decode(span, &due?, &later?)
+    let mut due = DueEntries::decode(span, &due?, &later?)?;
+
+    let skips: Vec<_> = due.trims_mut().map(|trim| skip_jump(shard, trim)).collect();
+    try_join_all(skips).await?;
+    Ok(due)
+}
+
+/// Lets `trim` begin at its first stored event, if its numbers span a restore. Its steps would
+/// otherwise go through the billions of numbers that the entity has skipped.
+async fn skip_jump(shard: &OwnedShard, trim: &mut Trim) -> Result<(), Refusal> {
+    let last = trim.events.end.saturating_sub(1);
+    if trim.events.start >= floor_of(last) {
+        return Ok(());
+    }
+
+    let keys = EntityKeys(&trim.entity).events(trim.events.clone());
+    let page = shard.scan(keys, 1).await?;
+    trim.events.start = match page.records.first() {
+        Some((key, _)) => last_number(key)?,
+        None => last,
+    };
+    Ok(())
 }
 
 /// Returns a page with the first entry after `now`, if it is due by `last_due`.

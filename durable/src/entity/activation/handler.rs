@@ -13,12 +13,13 @@ use tracing::Span;
 use tracing::field::Empty;
 
 use super::Activation;
+use super::request_use::RequestUse;
 use crate::entity::context::{HostLink, NewTimer, Scope};
 use crate::entity::definition::Output;
 use crate::entity::host::EntityHost;
 use crate::schedule::{Tick, system_time};
 use crate::store::records::{Body, KeySeed, MessageId, Timer};
-use crate::wire::{Command, Refusal};
+use crate::wire::Refusal;
 
 /// What has caused a command.
 #[derive(Clone, Copy)]
@@ -26,6 +27,8 @@ pub(crate) enum Origin<'a> {
     Call {
         /// The request ID that the caller has set.
         request_id: Option<&'a str>,
+        /// It is known at the latest once the handler has started work.
+        request_use: Option<RequestUse>,
     },
     /// A step of a saga, or its compensation.
     Step { seed: KeySeed },
@@ -45,12 +48,6 @@ pub(crate) enum Origin<'a> {
 }
 
 impl<'a> Origin<'a> {
-    pub(crate) fn of_call(command: &'a Command) -> Self {
-        Self::Call {
-            request_id: command.request_id(),
-        }
-    }
-
     pub(crate) fn of_outcome(body: &'a Body, timeout: Duration) -> Self {
         Self::Message {
             body,

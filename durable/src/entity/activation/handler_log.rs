@@ -63,7 +63,7 @@ impl EntityHost {
             (Err(_), _) => "is not committed",
         };
         let kind = match origin {
-            Origin::Call { request_id } => CommandKind::Call { request_id },
+            Origin::Call { request_id, .. } => CommandKind::Call { request_id },
             Origin::Step { .. } => CommandKind::Call { request_id: None },
             Origin::Message { body, .. } if body.outcome.is_some() => CommandKind::Outcome,
             Origin::Message { .. } => CommandKind::Message,

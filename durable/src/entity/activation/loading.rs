@@ -9,6 +9,7 @@ use super::snapshots::join_parts;
 use super::{Activation, run_user_code};
 use crate::entity::host::EntityHost;
 use crate::handle::OwnedShard;
+use crate::store::records::revision::jump_before;
 use crate::store::records::{EntityKeys, StateKey, StoredEvent, StoredSnapshot, decode, successor};
 use crate::wire::Refusal;
 
@@ -98,6 +99,7 @@ impl Activation {
                 let tasks = &mut self.instance.scope().pending_tasks;
                 tasks.forget_outlived(self.marks);
             }
+            StateKey::Jump(floor) => self.jumps.push((floor, decode(value)?)),
             StateKey::Snapshot => {
                 let StoredSnapshot {
                     revision, state, ..
@@ -115,7 +117,7 @@ impl Activation {
             }
             StateKey::Skip => {}
             StateKey::Event(number) if number <= self.revision => {}
-            StateKey::Event(number) if number == self.revision + 1 => {
+            StateKey::Event(number) if self.predecessor(number) == self.revision => {
                 let replayed = self.instance.replay(StoredEvent::decode(value)?.event);
                 replayed.map_err(|error| error.in_record(format_args!("event {number}")))?;
                 self.revision = number;
@@ -125,6 +127,16 @@ impl Activation {
         }
 
         Ok(ControlFlow::Continue(()))
+    }
+
+    /// Returns the revision that the event `number` was applied to.
+    fn predecessor(&self, number: u64) -> u64 {
+        let Some(floor) = jump_before(number) else {
+            return number - 1;
+        };
+
+        let jump = self.jumps.iter().find(|(other, _)| *other == floor);
+        jump.map_or(self.marks.deleted, |(_, revision)| *revision)
     }
 
     pub(crate) fn missing_event(&self) -> CodecError {

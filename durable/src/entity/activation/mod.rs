@@ -6,6 +6,7 @@ pub(super) mod loading;
 pub(super) mod pending_tasks;
 mod preparation;
 pub(crate) mod request_filter;
+pub(super) mod request_use;
 pub(super) mod snapshots;
 
 use std::mem::take;
@@ -34,9 +35,13 @@ const MIN_UNMEASURED_SIZE: usize = 4_096;
 
 pub(crate) struct Activation {
     pub(crate) instance: Box<dyn AnyInstance>,
-    /// The number of events, or of changes to a state without events. A deletion counts as one.
+    /// The number of the last event, or of the last change to a state without events. A deletion
+    /// counts as one. It is below the [floor](crate::store::records::revision) until the first
+    /// change after a restore.
     pub(crate) revision: u64,
     pub(crate) marks: Marks,
+    /// The floor of each stored jump, and the revision before it. Only a replay needs them.
+    pub(super) jumps: Vec<(u64, u64)>,
     /// The hash of the stored state, if it has no events.
     pub(super) digest: [u64; 2],
     pub(crate) followers: Followers,
@@ -84,6 +89,7 @@ impl Activation {
             instance,
             revision: 0,
             marks: Marks::default(),
+            jumps: Vec::new(),
             digest: [0; 2],
             followers: Followers::default(),
             last_sender: None,

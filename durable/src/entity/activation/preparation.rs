@@ -16,6 +16,7 @@ use crate::handle::OwnedShard;
 use crate::schedule::Repeat;
 use crate::shard::commit::Commit;
 use crate::shard::feed::{Content, Item};
+use crate::store::records::revision::floor_of;
 use crate::store::records::{
     Address, Destination, EntityKeys, FeedEntry, KeySeed, Marks, Position, Queued, ShardKey,
     StoredEvent, Trim, digest, encode,
@@ -28,6 +29,8 @@ const MIN_COMMIT_MILLIS: u64 = 1;
 /// What changes in memory once a commit has been accepted.
 pub(crate) struct Prepared {
     pub(super) revision: u64,
+    /// The cluster's [floor](crate::store::records::revision).
+    floor: u64,
     pub(super) marks: Marks,
     digest: [u64; 2],
     timers: Vec<(String, Option<Position>)>,
@@ -47,6 +50,7 @@ impl Activation {
     ) -> Result<Prepared, Refusal> {
         let mut prepared = Prepared {
             revision: self.revision,
+            floor: shard.ownership.revision_floor(),
             marks: self.marks,
             digest: self.digest,
             timers: Vec::new(),
@@ -58,7 +62,7 @@ impl Activation {
         let events = take(&mut changes.events);
         let is_deleted = changes.is_deleted;
         let has_messages = !changes.messages.is_empty();
-        let has_work = has_messages || !changes.timers.is_empty() || changes.task_changes.is_some();
+        let starts_work = changes.starts_work();
         let awaits_message = changes.messages.iter().any(|NewMessage { to, body, .. }| {
             let is_to_itself = to.key == *key && *to == Address::entity(host.name(), key);
             // A step of the saga can call this entity.
@@ -73,7 +77,7 @@ impl Activation {
         }
         let has_new_revision = prepared.revision > self.revision;
 
-        let seed = has_work.then(|| self.seed_of(origin, host, has_new_revision));
+        let seed = starts_work.then(|| self.seed_of(origin, shard, key, commit));
         let cause = &mut Cause::new(host.name(), key, seed.flatten());
         let scope = self.instance.scope();
         prepared.moved_tasks = scope.prepare_tasks(shard, key, cause, commit)?;
@@ -104,19 +108,20 @@ impl Activation {
     }
 
     /// Returns the seed of a command, if it has a [cause](crate::entity::context::causes) that
-    /// cannot happen twice.
+    /// cannot happen twice. For a request, it adds the trace that ensures this to `commit`.
     fn seed_of(
         &mut self,
         origin: Origin<'_>,
-        host: &EntityHost,
-        has_new_revision: bool,
+        shard: &OwnedShard,
+        key: &str,
+        commit: &mut Commit,
     ) -> Option<KeySeed> {
         let now = self.instance.scope().now;
         match origin {
-            // An ID can be used again after its retention, but never at the same revision.
-            Origin::Call { request_id } => {
-                let id = request_id.filter(|_| has_new_revision)?;
-                Some(KeySeed::new(&("request", id, self.revision), now))
+            Origin::Call { request_use, .. } => {
+                let request_use = request_use?;
+                request_use.add_trace(shard, key, now, commit);
+                Some(request_use.seed(now))
             }
             // A timer that is set again after a restore has other times, unless they are by cron.
             Origin::Timer { timer, seed, .. } => Some(match timer.repeat {
@@ -129,7 +134,7 @@ impl Activation {
             }),
             Origin::Message { mut seed, .. } | Origin::Step { mut seed } => {
                 // The lost cluster may have been faster than this one, so only its commit counts.
-                let sharding = &host.engine.node.sharding;
+                let sharding = &shard.engine.node.sharding;
                 seed.earliest = if sharding.may_have_been_lost(seed.earliest) {
                     seed.earliest + MIN_COMMIT_MILLIS
                 } else {
@@ -156,7 +161,7 @@ impl Activation {
         let entry = FeedEntry {
             provenance: &[],
             entity: key,
-            first: self.revision + 1,
+            first: prepared.next_revision(),
             events: events.len() as u64,
             is_deletion: is_deleted && (existed || !events.is_empty()),
             time: scope.now,
@@ -176,9 +181,14 @@ impl Activation {
             prepared.updates = Some(Updates::Events(copies));
         }
 
+        let jumps = !events.is_empty() && self.revision < prepared.floor;
+        if jumps && existed && !is_deleted {
+            commit.put(keys.jump(prepared.floor), encode(&self.revision));
+        }
+
         for event in events {
             self.size.add_event(event.len());
-            prepared.revision += 1;
+            prepared.revision = prepared.next_revision();
             let record_key = keys.event(prepared.revision);
             commit.insert(record_key, StoredEvent::encode(event, entry.time));
         }
@@ -193,7 +203,7 @@ impl Activation {
             if entry.is_deletion {
                 prepared.delete(key, has_events.then_some(entry.time), commit);
             } else if !is_deleted && has_changed {
-                prepared.revision += 1;
+                prepared.revision = prepared.next_revision();
                 let record = snapshot_record(prepared.revision, 0, &state);
                 commit.put(keys.snapshot(), record);
             }
@@ -344,11 +354,20 @@ fn prepare_timers(
 }
 
 impl Prepared {
+    fn next_revision(&self) -> u64 {
+        self.revision.max(self.floor) + 1
+    }
+
     /// Adds the deletion of the entity `key` to `commit`. `time` is set if the entity has events.
     fn delete(&mut self, key: &Arc<str>, time: Option<u64>, commit: &mut Commit) {
         let keys = EntityKeys(key);
+        let may_have_jumps = time.is_some() && floor_of(self.revision) > 0;
+        if may_have_jumps {
+            commit.delete_range(keys.jumps());
+        }
+
         let first = self.marks.deleted + 1;
-        self.revision += 1;
+        self.revision = self.next_revision();
         self.marks.deleted = self.revision;
 
         commit.delete(keys.listing());

@@ -5,6 +5,9 @@
 //! The filter has a hash of each stored ID, so it can be wrong only by causing a needless lookup.
 //! An entity can have too many IDs to read when it is loaded. So each lookup also reads the next
 //! page of them, in the same round trip, until the filter is complete.
+//!
+//! The [traces](super::request_use) follow the IDs in the store. There can be a year of them, so an
+//! ID is known to be new without them, and they are read only in short pages.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -16,7 +19,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::store::Page;
-use crate::store::records::{EntityKeys, digest, successor};
+use crate::store::records::{EntityKeys, TraceKeys, digest, successor};
 
 /// The fewest records in a page, unless they exceed [`PAGE_SIZE`].
 const MIN_PAGE_LEN: usize = 32;
@@ -35,6 +38,8 @@ const MIN_LIFETIME: Duration = Duration::from_secs(60);
 pub(crate) struct FilterUsage {
     /// Whether any entity has had a filter, so that the others read theirs when they are loaded.
     is_used: AtomicBool,
+    /// Whether any entity has had to look up a trace, so that the others read theirs early.
+    has_trace_lookups: AtomicBool,
     hashes: AtomicUsize,
     /// The size of a record in the recent pages, or 0 before the first.
     record_size: AtomicUsize,
@@ -45,11 +50,21 @@ impl FilterUsage {
     pub(crate) fn is_worth_loading(&self) -> bool {
         self.is_used.load(Relaxed) && self.record_size.load(Relaxed) <= PAGE_SIZE / MIN_PAGE_LEN
     }
+
+    pub(crate) fn has_trace_lookups(&self) -> bool {
+        self.has_trace_lookups.load(Relaxed)
+    }
+
+    pub(crate) fn note_trace_lookup(&self) {
+        self.has_trace_lookups.store(true, Relaxed);
+    }
 }
 
 pub(crate) struct RequestFilter {
     hashes: BTreeSet<u32>,
     coverage: Coverage,
+    /// Whether it has found no room for a trace, so that `coverage` holds only for the IDs.
+    lacks_traces: bool,
     /// When it was created, or has overflowed.
     since: Instant,
     usage: Arc<FilterUsage>,
@@ -77,6 +92,7 @@ impl RequestFilter {
         Self {
             hashes: BTreeSet::new(),
             coverage: Coverage::Partial(EntityKeys(entity).requests()),
+            lacks_traces: false,
             since: Instant::now(),
             usage: Arc::clone(usage),
             limit,
@@ -90,7 +106,17 @@ impl RequestFilter {
 
     /// Returns whether the entity certainly has no record `key`.
     pub(crate) fn excludes(&self, key: &[u8]) -> bool {
-        matches!(self.coverage, Coverage::Complete) && !self.hashes.contains(&hash(key))
+        let is_covered = match &self.coverage {
+            Coverage::Partial(unread) => *key < *unread.start,
+            Coverage::Complete => true,
+            Coverage::Overflowed => false,
+        };
+        is_covered && !self.hashes.contains(&hash(key))
+    }
+
+    /// Returns whether the entity certainly has no trace with the [`prefix`](TraceKeys::prefix).
+    pub(crate) fn excludes_trace(&self, prefix: &[u8]) -> bool {
+        !self.lacks_traces && self.excludes(prefix)
     }
 
     /// Returns whether to build it again, without the IDs that have outlasted their `retention`.
@@ -106,20 +132,31 @@ impl RequestFilter {
             return None;
         };
 
+        if TraceKeys::prefix_of(&keys.start).is_some() {
+            return Some((keys.clone(), MIN_PAGE_LEN));
+        }
+
         let len = (4 * self.hashes.len()).clamp(MIN_PAGE_LEN, MAX_PAGE_LEN);
         let fitting = PAGE_SIZE.checked_div(self.usage.record_size.load(Relaxed));
         Some((keys.clone(), fitting.unwrap_or(0).clamp(1, len)))
     }
 
     pub(crate) fn add_page(&mut self, page: &Page) {
-        let size: usize = page.records.iter().map(|(_, value)| value.len()).sum();
-        if let Some(mean) = size.checked_div(page.records.len()) {
-            let estimate = &self.usage.record_size;
-            estimate.store(mean.max(estimate.load(Relaxed) / 2), Relaxed);
+        let mut count = 0;
+        let mut size = 0;
+        for (key, value) in &page.records {
+            if let Some(prefix) = TraceKeys::prefix_of(key) {
+                self.insert_trace(prefix);
+            } else {
+                self.insert(key);
+                count += 1;
+                size += value.len();
+            }
         }
 
-        for (key, _) in &page.records {
-            self.insert(key);
+        if let Some(mean) = usize::checked_div(size, count) {
+            let estimate = &self.usage.record_size;
+            estimate.store(mean.max(estimate.load(Relaxed) / 2), Relaxed);
         }
 
         match (&mut self.coverage, page.records.last()) {
@@ -145,6 +182,15 @@ impl RequestFilter {
             self.clear();
             self.coverage = Coverage::Overflowed;
             self.since = Instant::now();
+        }
+    }
+
+    /// Like [`insert`](Self::insert), for the `prefix` of a trace. Half of the room is left to the
+    /// IDs, because each request needs those.
+    pub(crate) fn insert_trace(&mut self, prefix: &[u8]) {
+        self.lacks_traces |= self.usage.hashes.load(Relaxed) >= self.limit / 2;
+        if !self.lacks_traces {
+            self.insert(prefix);
         }
     }
 

@@ -9,6 +9,7 @@ use super::{Activation, run_user_code};
 use crate::entity::host::EntityHost;
 use crate::handle::OwnedShard;
 use crate::shard::commit::Commit;
+use crate::store::records::revision::floor_of;
 use crate::store::records::{EntityKeys, StoredSnapshot, decode, encode};
 use crate::wire::Refusal;
 
@@ -24,7 +25,11 @@ impl Activation {
     ) -> Vec<Commit> {
         let interval = host.config().snapshot_interval;
         let revision = prepared.revision;
-        let is_due = revision / interval > self.revision / interval;
+
+        // Counted from the floor, or each entity would get a snapshot with its first event.
+        let floor = floor_of(revision);
+        let intervals = |revision: u64| revision.saturating_sub(floor) / interval;
+        let is_due = intervals(revision) > intervals(self.revision);
         let is_deleted = revision == prepared.marks.deleted;
         if !is_due || !self.instance.has_events() || is_deleted {
             return Vec::new();

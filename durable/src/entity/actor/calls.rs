@@ -10,6 +10,7 @@ use super::EntityActor;
 use crate::engine::Counter;
 use crate::entity::activation::handler::Origin;
 use crate::entity::activation::request_filter::RequestFilter;
+use crate::entity::activation::request_use::RequestUse;
 use crate::entity::activation::run_user_code;
 use crate::entity::definition::Output;
 use crate::shard::commit::Commit;
@@ -58,7 +59,10 @@ impl EntityActor {
             Identity::Call(_) => None,
         };
 
-        let stored = self.stored_reply(command, key.as_ref()).await;
+        let mut request_use = None;
+        let stored = self
+            .stored_reply(command, key.as_ref(), &mut request_use)
+            .await;
         self.host.log_lookup(&self.key, command, &stored);
         if let Some(reply) = stored? {
             self.host
@@ -76,7 +80,11 @@ impl EntityActor {
             this.store_reply(commit, command, key, &output.reply);
             Ok(())
         };
-        let output = self.execute(&command.payload, Origin::of_call(command), store_reply);
+        let origin = Origin::Call {
+            request_id: command.request_id(),
+            request_use,
+        };
+        let output = self.execute(&command.payload, origin, store_reply);
         Ok(output.await?.reply.into())
     }
 
@@ -117,10 +125,12 @@ impl EntityActor {
     }
 
     /// Returns the reply to an earlier attempt. `key` is that of the record which may have it.
+    /// Sets `request_use` if that is read along with the record.
     async fn stored_reply(
         &mut self,
         command: &Command,
         key: Option<&Vec<u8>>,
+        request_use: &mut Option<RequestUse>,
     ) -> Result<Option<Bytes>, Refusal> {
         let engine = &self.host.engine;
         let ownership = self.shard.ownership;
@@ -134,7 +144,7 @@ impl EntityActor {
 
         let stored = match key {
             None => None,
-            Some(key) => Box::pin(self.find_request(key)).await?,
+            Some(key) => Box::pin(self.find_request(command, key, request_use)).await?,
         };
         let Some(stored) = stored else {
             return Ok(None);
@@ -166,7 +176,12 @@ impl EntityActor {
     }
 
     /// Returns the record `key` of a request, which the caller may then store.
-    async fn find_request(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
+    async fn find_request(
+        &mut self,
+        command: &Command,
+        key: &[u8],
+        request_use: &mut Option<RequestUse>,
+    ) -> Result<Option<Vec<u8>>, Refusal> {
         let retention = self.host.config().request_retention;
         let filter = self.requests.as_ref();
         let needs_new_filter = filter.is_none_or(|filter| filter.is_stale(retention));
@@ -189,12 +204,14 @@ impl EntityActor {
         let record = self.shard.get(key.to_vec());
 
         // These reads share its round trip. A repeat gets its reply even if they fail.
+        let early_use = OptionFuture::from(self.read_use_early(command));
         if self.activation.is_none() {
             self.activation = self.take_activation().await.ok();
         } else {
             let page = self.read_requests().await;
             self.add_requests(page);
         }
+        *request_use = early_use.await.and_then(Result::ok);
 
         record.await
     }

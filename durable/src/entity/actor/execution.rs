@@ -22,7 +22,7 @@ impl EntityActor {
     pub(super) async fn execute(
         &mut self,
         command: &[u8],
-        origin: Origin<'_>,
+        mut origin: Origin<'_>,
         finish: impl FnOnce(&Self, &mut Commit, &Output) -> Result<(), Refusal>,
     ) -> Result<Output, Refusal> {
         let mut activation = self.take_activation().await?;
@@ -47,6 +47,19 @@ impl EntityActor {
             Box::pin(scope.read_cancelled(&self.shard, &self.key)).await?;
         }
 
+        let is_accepted = result
+            .as_ref()
+            .is_ok_and(|output| output.rejection.is_none());
+        if let Origin::Call {
+            request_id: Some(id),
+            request_use,
+        } = &mut origin
+            && is_accepted
+            && scope.changes.get_mut().starts_work()
+        {
+            *request_use = Some(Box::pin(self.begin_use(id, command, *request_use)).await?);
+        }
+
         let _entered = span.enter();
         if let Some(cause) = self.host.tracer().current() {
             scope.changes.get_mut().set_cause(cause);
@@ -55,9 +68,7 @@ impl EntityActor {
             self.log_failure("the handler of an entity failed", refusal);
         }
 
-        let is_rejected = result
-            .as_ref()
-            .is_ok_and(|output| output.rejection.is_some());
+        let is_rejected = result.is_ok() && !is_accepted;
         let result = match result {
             Ok(output) if output.reply.len() > MAX_REPLY_SIZE => {
                 Err(Refusal::failed(format_args!(

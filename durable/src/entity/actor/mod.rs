@@ -13,6 +13,7 @@ mod polls;
 mod probes;
 mod rebuild;
 mod repair;
+mod request_traces;
 mod steps;
 mod task_control;
 

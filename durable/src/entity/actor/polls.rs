@@ -9,7 +9,8 @@ use super::EntityActor;
 use crate::entity::activation::run_user_code;
 use crate::entity::followers::fit_message;
 use crate::handle::OwnedShard;
-use crate::store::records::{EntityKeys, StoredEvent, last_number};
+use crate::store::records::revision::jump_before;
+use crate::store::records::{EntityKeys, Marks, StoredEvent, decode, last_number};
 use crate::wire::{Follow, Refusal, Response, Updates};
 
 /// The most events in one response to a subscriber.
@@ -38,7 +39,9 @@ impl EntityActor {
         let key = Arc::clone(&self.key);
         let reply = reply.adapt(move |updates: Result<_, _>| fit_message(updates?, &name, &key));
 
-        let revision = activation.revision;
+        // Subscribers wait at the floor, so that the next event always follows their revision.
+        let last = activation.revision;
+        let revision = last.max(self.shard.ownership.revision_floor());
         if let Some(session) = waiter
             && after == Some(revision)
         {
@@ -47,11 +50,12 @@ impl EntityActor {
             return;
         }
 
-        let since_deletion = activation.marks.deleted..revision;
+        let since_deletion = activation.marks.deleted..last;
         let updates = match after {
             Some(after) if after == revision => Ok(Updates::Events(Vec::new())),
+            Some(after) if after == last => Ok(Updates::Jump(revision)),
             Some(after) if since_deletion.contains(&after) && activation.instance.has_events() => {
-                self.send_events(after, revision, reply, ctx);
+                self.send_events(after, last, reply, ctx);
                 return;
             }
             _ => {
@@ -98,17 +102,23 @@ async fn read_events(
     const MAX_SIZE: usize = 1 << 20;
 
     let keys = EntityKeys(key).events(after + 1..last + 1);
-    let page = shard.scan(keys.clone(), MAX_UPDATES).await?;
+    let page = shard.scan(keys, MAX_UPDATES).await?;
 
-    let first = page.records.first();
-    if first.is_none_or(|(record, _)| *record != keys.start) {
+    let Some((first, _)) = page.records.first() else {
         return Ok(Updates::Missed);
+    };
+    let first = last_number(first)?;
+    if first != after + 1 {
+        return Ok(match jump_before(first) {
+            Some(floor) if read_jump(shard, key, floor).await? == after => Updates::Jump(floor),
+            _ => Updates::Missed,
+        });
     }
 
     let mut events = Vec::new();
     let mut size = 0;
     for (number, (record, value)) in (after + 1..).zip(page.records) {
-        // A later trim can run before an earlier one.
+        // A jump follows, or a later trim has run before an earlier one.
         if last_number(&record)? != number {
             break;
         }
@@ -121,4 +131,17 @@ async fn read_events(
     }
 
     Ok(Updates::Events(events))
+}
+
+/// Returns the revision from which the entity `key` has jumped to `floor`.
+async fn read_jump(shard: &OwnedShard, key: &str, floor: u64) -> Result<u64, Refusal> {
+    let keys = EntityKeys(key);
+    if let Some(revision) = shard.get(keys.jump(floor)).await? {
+        return Ok(decode(&revision)?);
+    }
+
+    // These are read second, so they show a deletion that has just removed that record.
+    let marks = shard.get(keys.marks()).await?;
+    let marks: Option<Marks> = marks.as_deref().map(decode).transpose()?;
+    Ok(marks.unwrap_or_default().deleted)
 }

@@ -99,8 +99,8 @@ impl EntityActor {
         }
 
         let events = keys.events(marks.deleted + 1..u64::MAX);
+        let mut replayed = 0_u64;
         let mut replay = |record: StateKey<'_>, value: &[u8]| {
-            let replayed = activation.revision - marks.deleted;
             if replayed.is_multiple_of(PAGE_LEN) && host.engine.admit_warning("rebuild").is_some() {
                 let entity_type = &**host.name();
                 logging::info!(
@@ -110,6 +110,7 @@ impl EntityActor {
                     "rebuilding an entity from its events"
                 );
             }
+            replayed += 1;
             activation.restore(record, value).map(drop)
         };
         visit(&self.shard, keys, events, &mut replay).await?;

@@ -46,7 +46,7 @@ impl EntityActor {
 
     async fn on_rebuild(&mut self) -> Result<(), Refusal> {
         let mut rebuilt = self.rebuild().await?;
-        let revision = rebuilt.revision;
+        let revision = rebuilt.revision.max(self.shard.ownership.revision_floor());
 
         if let Some(mut previous) = self.activation.take()
             && !previous.followers.is_empty()
@@ -98,7 +98,10 @@ impl EntityActor {
         scope.now = self.host.engine.wall_time();
         scope.delete();
 
-        let origin = Origin::Call { request_id: None };
+        let origin = Origin::Call {
+            request_id: None,
+            request_use: None,
+        };
         self.commit(&mut stateless, origin, |_, _| Ok(()))?;
         self.flush().await?;
 

@@ -2,11 +2,11 @@
 //!
 //! # Design
 //!
-//! After a restore, a timer ticks again and a message is delivered again. The tasks that follow
-//! must get the keys that they had, or their receivers would repeat the effects. So a seed is a
-//! hash of the cause of the command, of the entity, and of what tells the work from the command's
-//! other work. That is never its place in the command: if the restored state differs, one task
-//! would get the key of another, and be lost.
+//! After a restore, a timer ticks again, a message is delivered again, and a client repeats its
+//! request. The tasks that follow must get the keys that they had, or their receivers would repeat
+//! the effects. So a seed is a hash of the cause of the command, of the entity, and of what tells
+//! the work from the command's other work. That is never its place in the command: if the restored
+//! state differs, one task would get the key of another, and be lost.
 //!
 //! A cause counts only if it cannot happen twice without a restore. Other work is identified by its
 //! own ID, which never repeats.

@@ -173,6 +173,15 @@ impl Scope {
 }
 
 impl Changes {
+    /// Returns whether they have a new task, message, timer or saga.
+    pub(crate) fn starts_work(&self) -> bool {
+        let mut tasks = self.task_changes.iter();
+        let starts_task = tasks.any(|tasks| !tasks.started.is_empty());
+        let sets_timer = self.timers.iter().any(|(_, timer)| timer.is_some());
+
+        starts_task || sets_timer || !self.messages.is_empty()
+    }
+
     pub(crate) fn set_timer(&mut self, name: &str, timer: Option<NewTimer>) {
         self.timers.retain(|(other, _)| other != name);
         self.timers.push((name.to_owned(), timer));
@@ -274,7 +283,8 @@ impl<E: DurableEntity> EntityContext<E> {
     /// The feed of the projections keeps the key and the time of each commit until the event
     /// retention has passed, or forever without one. The commands and replies of request IDs, and
     /// the records of messages and saga steps, stay until they expire. Other replies stay for up to
-    /// 30 s after their calls have ended.
+    /// 30 s after their calls have ended. The [trace](crate::Call::request_id) of a request that
+    /// has started work stays for 400 more days, and has only a hash of its ID and command.
     ///
     /// One record remains, so that the numbers of the key's events never repeat. It has the bytes
     /// of the key and about 20 more, plus the store's overhead for a record.

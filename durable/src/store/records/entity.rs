@@ -26,7 +26,7 @@ impl Marks {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct StoredSnapshot<'a> {
-    /// The number of events or changes that the state includes.
+    /// The last event or change that the state includes.
     pub(crate) revision: u64,
     /// The number of records that hold the state instead of `state`.
     pub(crate) parts: u32,

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use greenroom::codec::CodecError;
+use greenroom_protocols::internal::{cluster_id_of, token_floor};
 
 use super::codec::{corrupt, decode_text, successor};
 use super::position::Position;
@@ -21,6 +22,8 @@ pub(crate) enum StateKey<'a> {
     Timer(&'a str, Position),
     Task(&'a str, Position),
     Marks,
+    /// The [jump](super::revision) to this floor.
+    Jump(u64),
     Snapshot,
     Skip,
     Event(u64),
@@ -78,6 +81,14 @@ impl EntityKeys<'_> {
         self.key(MARKS, &[])
     }
 
+    pub(crate) fn jump(self, floor: u64) -> Vec<u8> {
+        self.key(MARKS, &[cluster_id_of(floor)])
+    }
+
+    pub(crate) fn jumps(self) -> Range<Vec<u8>> {
+        successor(&self.marks())..self.snapshot()
+    }
+
     pub(crate) fn part(self, revision: u64, index: u32) -> Vec<u8> {
         let suffix = [&revision.to_be_bytes()[..], &index.to_be_bytes()].concat();
         self.key(PART, &suffix)
@@ -122,6 +133,7 @@ impl EntityKeys<'_> {
         self.key(REQUEST, id)
     }
 
+    /// Returns the keys of the request IDs, and then of their [traces](super::TraceKeys).
     pub(crate) fn requests(self) -> Range<Vec<u8>> {
         self.key(REQUEST, &[])..self.key(PART, &[])
     }
@@ -131,7 +143,7 @@ impl EntityKeys<'_> {
         self.key(0, &[])..self.key(u8::MAX, &[])
     }
 
-    /// Returns the keys of the timers, the marks, the snapshot and the events.
+    /// Returns the keys of the timers, the marks, the jumps, the snapshot and the events.
     pub(crate) fn state(self) -> Range<Vec<u8>> {
         self.key(TIMER, &[])..self.key(INBOX, &[])
     }
@@ -145,6 +157,7 @@ impl EntityKeys<'_> {
             Some([TIMER, suffix @ ..]) => decode_timer_or_task(suffix),
             Some([SKIP]) => Some(StateKey::Skip),
             Some([MARKS]) => Some(StateKey::Marks),
+            Some([MARKS, cluster_id]) => Some(StateKey::Jump(token_floor(*cluster_id))),
             Some([SNAPSHOT]) => Some(StateKey::Snapshot),
             Some([EVENT, number @ ..]) => {
                 let number = number.try_into().ok().map(u64::from_be_bytes);

@@ -11,12 +11,14 @@
 //! | `QUEUE`, [`Position`] | [`Queued`] |
 //! | `ENTITIES`, entity, `TIMER`, name, [`Position`] | nothing |
 //! | `ENTITIES`, entity, `MARKS` | [`Marks`] |
+//! | `ENTITIES`, entity, `MARKS`, cluster ID | the revision before a [jump](revision) |
 //! | `ENTITIES`, entity, `SNAPSHOT` | [`StoredSnapshot`] |
 //! | `ENTITIES`, entity, `SKIP` | the key of the first event after the snapshot |
 //! | `ENTITIES`, entity, `EVENT`, number from 1 | [`StoredEvent`] |
 //! | `ENTITIES`, entity, `INBOX`, sender's type, sender | [`Inbox::Messages`] |
 //! | `ENTITIES`, entity, `INBOX`, sender's type, sender, saga, step | [`Inbox::Step`] |
 //! | `ENTITIES`, entity, `REQUEST`, request ID | [`StoredRequest`] |
+//! | `ENTITIES`, entity, `REQUEST`, 0xfe, hash, expiry | the number of a [trace](TraceKeys) |
 //! | `ENTITIES`, entity, `PART`, revision, index | a part of a large snapshot |
 //! | `ENTITIES`, partition, `UNFINISHED`, saga | nothing; the saga has not finished |
 //! | `ENTITIES`, the sender of the inbox, `TAKEN_ROWS` | the IDs of the rows that it took last |
@@ -38,6 +40,8 @@ mod inbox;
 mod key_seed;
 mod position;
 mod queue;
+mod request_trace;
+pub(crate) mod revision;
 mod shard;
 
 pub(super) use codec::{corrupt, decode_text};
@@ -52,6 +56,7 @@ pub(crate) use queue::{
     Address, Body, Destination, Queued, StoredParked, StoredRetry, StoredSignal, Timer, Trim,
     saga_starts,
 };
+pub(crate) use request_trace::TraceKeys;
 pub(crate) use shard::{CallId, ShardKey, StoredCursor, StoredHead, TailEntry};
 
 pub(crate) use super::encode;

@@ -1,12 +1,13 @@
 //! What remains in the store of entities that have been deleted.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
-use greenroom::testkit;
+use greenroom::{System, testkit};
 use greenroom_durable::saga::{SagaConfig, SagaDefinition, Sagas, SagasExt, StepContext};
 use greenroom_durable::{DurableConfig, EntityContext, FeedItem, Projection, entity};
-use tokio::time::sleep;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
 
 use super::{Sum, SumCalls as _, start_sharded_runtime};
 use crate::test_store::MemoryStore;
@@ -72,7 +73,9 @@ fn only_one_small_record_remains_of_a_deleted_entity() {
         for round in 0..2 {
             for number in 0..CARTS_PER_ROUND {
                 let key = format!("cart-{round}-{number:02}");
-                carts.get(&key).put(1).request_id("first").await.unwrap();
+                // A request that starts no work leaves no trace.
+                carts.get(&key).close().request_id("first").await.unwrap();
+                carts.get(&key).put(1).await.unwrap();
                 carts.get(&key).put(1).await.unwrap();
                 orders.start(&key, ()).await.unwrap();
             }
@@ -93,6 +96,46 @@ fn only_one_small_record_remains_of_a_deleted_entity() {
         let max_size = "carts".len() + "cart-1-00".len() + 20;
         assert_eq!(sizes.len(), CARTS_PER_ROUND);
         assert!(sizes.iter().all(|size| *size <= max_size), "{sizes:?}");
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
+fn trace_of_a_request_is_small_and_expires_after_400_days() {
+    testkit::run(1, async |_| {
+        let skipped = Arc::new(Mutex::new(Duration::ZERO));
+        let started = Instant::now();
+        let offset = Arc::clone(&skipped);
+        let clock = move || UNIX_EPOCH + started.elapsed() + *offset.lock();
+        let system = System::builder("node")
+            .seed([1; 32])
+            .wall_clock(clock)
+            .build();
+
+        let store = Arc::new(MemoryStore::default());
+        let runtime = start_sharded_runtime(&system, store.clone(), 1).await;
+        let config = DurableConfig::default();
+        runtime.start(config.clone(), |_| Sum).await.unwrap();
+        let cart = runtime.start(config, |_| Cart).await.unwrap().get("ann");
+        cart.put(1).request_id("x".repeat(200)).await.unwrap();
+        cart.close().request_id("without work").await.unwrap();
+        sleep(MINUTE).await;
+
+        // The record of the deleted key stays.
+        for (days, count) in [(2, 2), (400, 2), (402, 1)] {
+            *skipped.lock() = days * 24 * 60 * MINUTE;
+            sleep(3 * MINUTE).await;
+
+            let is_of_cart = |key: &[u8]| key.windows(5).any(|bytes| bytes == b"\x04ann\xff");
+            let mut records = store.records();
+            records.retain(|key, _| is_of_cart(key));
+            assert_eq!(records.len(), count, "after {days} days: {records:?}");
+            assert!(
+                records
+                    .iter()
+                    .all(|(key, value)| key.len() + value.len() < 40)
+            );
+        }
     });
 }
 

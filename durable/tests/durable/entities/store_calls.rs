@@ -91,6 +91,11 @@ impl Notes {
         *ctx.persist(text)
     }
 
+    #[message]
+    fn remind(&self, ctx: &mut EntityContext<Self>) {
+        ctx.set_timer("reminder", Schedule::after(SECOND)).tick(0);
+    }
+
     /// Ticks `left` more times, and replaces a distant timer each time.
     #[message]
     fn tick(&self, left: u32, ctx: &mut EntityContext<Self>) {
@@ -288,6 +293,48 @@ fn request_ids_are_looked_up_only_if_they_may_be_stored() {
             }
         });
     }
+}
+
+#[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
+fn traces_of_requests_slow_down_neither_loads_nor_other_requests() {
+    let config = DurableConfig::default().request_retention(10 * SECOND);
+    Rig::run(&config, async |rig| {
+        let notes = rig.notes.get(&99);
+        let remind = async |id: u32| {
+            let call = notes.remind().request_id(id.to_string());
+            call.await.expect("the timer is set");
+        };
+
+        // The reads of the entity's own records, and not those of the queue.
+        let take_round_trips = || {
+            let calls = rig.take_calls();
+            let is_of_entity = |scan: &Scan| scan.keys.start.starts_with(b"\x0499\xff");
+            let reads = calls.reads.iter();
+            let count = reads.filter(|scans| scans.iter().any(is_of_entity)).count();
+            (count, calls.records_read)
+        };
+
+        for id in 0..300 {
+            remind(id).await;
+        }
+        assert_eq!(take_round_trips().0, 1);
+
+        // The first lookup of a trace takes a round trip, and later ones share that of the load.
+        for (id, round_trips) in [(300, 2), (301, 1), (0, 1)] {
+            sleep(3 * PASSIVATE_AFTER).await;
+            rig.take_calls();
+
+            remind(id).await;
+            for other in 1..20 {
+                let call = notes.note(String::new()).request_id(other.to_string());
+                call.await.unwrap();
+            }
+
+            let (count, records) = take_round_trips();
+            assert!(count <= round_trips && records < 100, "{count}, {records}");
+        }
+    });
 }
 
 #[test]

@@ -13,6 +13,7 @@ mod projections;
 mod resharding;
 #[cfg(feature = "long")]
 mod retries;
+mod revisions;
 mod state_projections;
 mod subscriptions;
 mod tasks;

@@ -16,6 +16,7 @@ use greenroom::testkit::{self, for_seeds};
 use greenroom::unstable::backup::transfer::{Export, Import};
 use greenroom::unstable::cluster::{ClusterBuilderExt, ClusterExt};
 use greenroom::unstable::journal::{MemoryDisk, MemoryStorage};
+use greenroom_durable::backup::token_floor;
 use greenroom_support::wait::eventually;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -312,15 +313,20 @@ impl Service {
     }
 }
 
+/// Returns whether `number` is the next one after `previous`, in the same cluster or a later one.
+fn follows(previous: u64, number: u64) -> bool {
+    let is_first = (1..=MOVES).any(|cluster_id| number == token_floor(cluster_id) + 1);
+    number == previous + 1 || is_first && number > previous
+}
+
 /// Checks that `items` have each step of each job once, in the order of each entity and sender.
 fn check(items: &[(u64, u64, Option<Event>)], jobs: u64) {
     let mut numbers = BTreeMap::new();
     let mut events = Vec::new();
     for &(key, number, event) in items.iter().filter(|item| item.0 < KEYS) {
         let previous = numbers.insert(key, number).unwrap_or(0);
-        assert_eq!(
-            number,
-            previous + 1,
+        assert!(
+            follows(previous, number),
             "the items of {key} must be consecutive"
         );
 
@@ -405,8 +411,11 @@ async fn finish(service: Service, has_all_events: bool) {
             .iter()
             .filter(|item| item.0 == KEYS)
             .map(|item| item.1);
-        assert!(
-            erased.eq(1..=2 * (jobs + u64::from(MOVES))),
+        let erased = Vec::from_iter(erased);
+        assert!(erased.is_sorted_by(|previous, number| follows(*previous, *number)));
+        assert_eq!(
+            erased.len() as u64,
+            2 * (jobs + u64::from(MOVES)),
             "each deletion must arrive once"
         );
 

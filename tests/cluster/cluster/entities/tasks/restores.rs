@@ -218,3 +218,120 @@ fn saga_that_times_out_after_a_restore_may_have_had_an_effect() {
         rig.expect(&["saga: failed too often"]).await;
     });
 }
+
+/// Returns a request that starts each kind of work, and changes no state.
+fn request(name: &str) -> Vec<(String, Action)> {
+    let other_work = vec![
+        ("send".to_owned(), Send(11, tasks())),
+        ("timer".to_owned(), After(1, tasks())),
+    ];
+    let id = (name.to_owned(), RunUnnamed(name.to_owned()));
+    [vec![id], other_work].concat()
+}
+
+impl Rig<'_> {
+    /// Returns the idempotency keys that a request to the entity `key` leads to.
+    async fn keys_of(&self, key: u32, actions: Vec<(String, Action)>) -> BTreeSet<String> {
+        self.take_keys();
+        self.act(key, actions).await;
+        sleep(5 * SECOND).await;
+        self.take_keys()
+    }
+
+    async fn restore(&self, backup: &[u8]) {
+        self.sim.restore(backup).await;
+        self.resume().await;
+    }
+
+    /// Lets `days` pass, and returns a backup from before them.
+    async fn skip_days(&self, days: u32) -> Vec<u8> {
+        // The expiries of a tail join the queue after 30 s.
+        sleep(35 * SECOND).await;
+        let backup = self.sim.backup().await;
+
+        self.sim.fast_forward(days * 86_400 * SECOND).await;
+        sleep(10 * SECOND).await;
+        backup
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
+fn repeated_request_keeps_its_keys_whatever_else_was_lost() {
+    run(1, 1, async |rig| {
+        let mut second = request("second");
+        second.push(("saga".into(), Visit("saga".into())));
+        let backup = rig.sim.backup().await;
+
+        let first_keys = rig.keys_of(0, request("first")).await;
+        let second_keys = rig.keys_of(0, second.clone()).await;
+        let other_keys = rig.keys_of(1, request("first")).await;
+        let all = first_keys.iter().chain(&second_keys).chain(&other_keys);
+        assert_eq!(BTreeSet::from_iter(all).len(), 3 * 7 + 2);
+
+        rig.restore(&backup).await;
+        assert_eq!(rig.keys_of(0, second.clone()).await, second_keys);
+        rig.act(0, [("delete", Action::Delete)]).await;
+        let later_backup = rig.sim.backup().await;
+
+        for backup in [&later_backup, &backup] {
+            rig.restore(backup).await;
+            assert_eq!(rig.keys_of(0, request("first")).await, first_keys);
+        }
+
+        // The same ID with another command is another request.
+        rig.restore(&backup).await;
+        let other_keys = rig.keys_of(0, request("second")).await;
+        assert!(other_keys.len() == 7 && other_keys.is_disjoint(&second_keys));
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
+fn id_that_is_used_again_gets_new_keys_and_keeps_them_in_a_restore() {
+    run(1, 1, async |rig| {
+        let mut used = rig.keys_of(0, request("rent")).await;
+        let first_keys = used.clone();
+
+        // The trace of the first use expires before the last two, whose count continues.
+        for days in [2, 366, 366, 2] {
+            rig.act(0, [(days, Action::Delete)]).await;
+            let backup = rig.skip_days(days).await;
+
+            let keys = rig.keys_of(0, request("rent")).await;
+            assert!(keys.len() == 7 && keys.is_disjoint(&used), "{days} days");
+
+            rig.restore(&backup).await;
+            sleep(10 * SECOND).await;
+            assert_eq!(rig.keys_of(0, request("rent")).await, keys);
+            used.extend(keys);
+        }
+
+        // The backup has a trace that the lost cluster has deleted, and the pause keeps it.
+        rig.skip_days(2).await;
+        let backup = rig.skip_days(400).await;
+        assert_eq!(rig.keys_of(0, request("rent")).await, first_keys);
+
+        rig.sim.restore(&backup).await;
+        rig.act(0, request("rent")).await;
+        rig.resume().await;
+        sleep(5 * SECOND).await;
+        assert_eq!(rig.take_keys(), first_keys);
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
+fn request_that_is_repeated_during_the_pause_is_in_doubt() {
+    run(1, 1, async |rig| {
+        let backup = rig.sim.backup().await;
+        rig.act(0, [("once", RunOnce(0))]).await;
+        rig.expect(&["once: ok"]).await;
+
+        rig.sim.restore(&backup).await;
+        rig.act(0, [("once", RunOnce(0))]).await;
+        rig.resume().await;
+        rig.expect(&["once: failed too often"]).await;
+        assert_eq!(rig.attempts("once"), 1);
+    });
+}
