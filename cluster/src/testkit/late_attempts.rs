@@ -18,6 +18,8 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 struct Late {
     /// The node that has made it.
     node: usize,
+    /// The ID of that node's cluster.
+    cluster_id: u8,
     attempt: InterceptedAttempt,
     held: Held,
 }
@@ -48,6 +50,7 @@ impl Nodes {
         let name = host.name.clone();
         let late = host.late.clone();
         let trace = self.trace.clone();
+        let cluster_id = self.cluster_id.get();
 
         move |attempt| {
             let Some(held) = late.hold() else {
@@ -59,6 +62,7 @@ impl Nodes {
             sender
                 .unbounded_send(Late {
                     node,
+                    cluster_id,
                     attempt,
                     held,
                 })
@@ -77,6 +81,7 @@ impl Nodes {
         let send = async |late: Late| {
             let Late {
                 node,
+                cluster_id,
                 attempt,
                 mut held,
             } = late;
@@ -84,6 +89,11 @@ impl Nodes {
             let Some((host, runtime)) = self.wait_for(|| self.relay()).await else {
                 return;
             };
+
+            // A restored cluster refuses the nodes of the lost one, and so all their attempts.
+            if cluster_id != self.cluster_id.get() {
+                return;
+            }
 
             let event = format!("a late attempt to {} is sent", attempt.recipient());
             self.trace.record(&self.host(node).name, event);

@@ -24,7 +24,8 @@ const LIST: &str = "
         FROM (
             SELECT relname, relowner, relacl FROM pg_catalog.pg_class
             WHERE relnamespace = $1::regnamespace AND relname IN (
-                'greenroom_inbox', 'greenroom_inbox_number_seq', 'greenroom_inbox_owner'
+                'greenroom_inbox', 'greenroom_inbox_number_seq', 'greenroom_inbox_owner',
+                'greenroom_inbox_taken', 'greenroom_inbox_log', 'greenroom_inbox_returned'
             )
             UNION ALL
             SELECT proname, proowner, coalesce(proacl, acldefault('f', proowner))

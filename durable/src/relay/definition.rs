@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -24,6 +25,8 @@ use crate::wire::Request;
 /// The table leaves the other rows on disk, so this is below the default for entities.
 const DEFAULT_MAX_BACKLOG: usize = 100_000;
 
+const DEFAULT_RETENTION: Duration = Duration::from_hours(7 * 24);
+
 /// A table in which an application sends [messages](super::InboxMessage) as part of its own
 /// transactions. If one commits, its messages take effect exactly once. Start it with
 /// `Cluster::inbox`.
@@ -34,6 +37,7 @@ const DEFAULT_MAX_BACKLOG: usize = 100_000;
 pub struct Inbox {
     table: Box<dyn InboxTable>,
     config: DurableConfig,
+    retention: Duration,
 }
 
 impl Inbox {
@@ -41,6 +45,7 @@ impl Inbox {
         Self {
             table: Box::new(table),
             config: DurableConfig::default().max_backlog(DEFAULT_MAX_BACKLOG),
+            retention: DEFAULT_RETENTION,
         }
     }
 
@@ -50,6 +55,16 @@ impl Inbox {
     /// 100,000. One recipient can have up to a twentieth of that. Further rows wait in the table.
     pub fn configure(mut self, change: impl FnOnce(DurableConfig) -> DurableConfig) -> Self {
         self.config = change(self.config);
+        self
+    }
+
+    /// Sets for how long the database keeps a row that has been taken, and the cluster its ID, by
+    /// the wall clock. If either is restored to a point within that time, no row is lost or takes
+    /// effect twice. Beyond it, the inbox waits for an operator.
+    ///
+    /// Default: 7 days, which covers the last few daily backups. Give all nodes the same value.
+    pub const fn retention(mut self, duration: Duration) -> Self {
+        self.retention = duration;
         self
     }
 }
@@ -131,7 +146,11 @@ impl EntityRuntime {
     ) -> BoxFuture<'_, Result<InboxStatistics, Failure>> {
         let claimant = Claimant::new(cluster_name, find_data_id);
         Box::pin(async move {
-            let Inbox { table, config } = inbox;
+            let Inbox {
+                table,
+                config,
+                retention,
+            } = inbox;
             table.create().await?;
 
             match table.claim(&claimant).await {
@@ -152,10 +171,12 @@ impl EntityRuntime {
             let hosted = self.registered(INBOX_SENDER).zip(actors);
             let (registered, actors) = hosted.ok_or("the node has stopped")?;
 
+            table.observe_clock(registered.engine.wall_time());
             let relay = Arc::new(Relay {
                 engine: Arc::clone(&registered.engine),
                 table,
                 claimant,
+                retention,
                 other_owner: Mutex::new(None),
                 backlog: Mutex::new(None),
                 taken: AtomicU64::new(0),

@@ -28,6 +28,41 @@ BEGIN
         is_only_row boolean PRIMARY KEY DEFAULT true CHECK (is_only_row)
     );
 
+    -- The rows that each cluster has taken, so that it can take them again after a restore. Each
+    -- row here is one batch of them, in the order of the arrays.
+    CREATE TABLE IF NOT EXISTS greenroom_inbox_taken (
+        cluster_name text NOT NULL,
+        sequence bigint NOT NULL,
+        token bigint NOT NULL,
+        taken_at timestamptz NOT NULL,
+        size bigint NOT NULL,
+        transaction_ids bigint[] NOT NULL,
+        numbers bigint[] NOT NULL,
+        insert_times timestamptz[] NOT NULL,
+        messages bytea[] NOT NULL,
+        PRIMARY KEY (cluster_name, sequence)
+    );
+
+    -- The last of those batches that has expired, and an operator's consent to go on after a gap.
+    CREATE TABLE IF NOT EXISTS greenroom_inbox_log (
+        cluster_name text PRIMARY KEY,
+        begun_at timestamptz NOT NULL DEFAULT clock_timestamp(),
+        expired_sequence bigint NOT NULL DEFAULT 0,
+        expired_token bigint NOT NULL DEFAULT 0,
+        expired_until timestamptz NOT NULL DEFAULT 'epoch',
+        accepts_gap boolean NOT NULL DEFAULT false
+    );
+
+    -- The rows that a restored cluster has lost, until it has taken them again.
+    CREATE TABLE IF NOT EXISTS greenroom_inbox_returned (
+        place bigint PRIMARY KEY,
+        transaction_id bigint NOT NULL,
+        number bigint NOT NULL,
+        inserted_at timestamptz NOT NULL,
+        message bytea NOT NULL,
+        UNIQUE (transaction_id, number, inserted_at)
+    );
+
     -- The function runs as its owner, so that a sender needs no privilege on any table. For the
     -- same reason it names the schema of its table, and looks up nothing where a sender can create
     -- objects.
@@ -53,7 +88,8 @@ BEGIN
         FROM (
             SELECT oid, 'TABLE ' || oid::regclass::text, relowner, relacl FROM pg_class
             WHERE relnamespace = schema_id AND relname IN (
-                'greenroom_inbox', 'greenroom_inbox_number_seq', 'greenroom_inbox_owner'
+                'greenroom_inbox', 'greenroom_inbox_number_seq', 'greenroom_inbox_owner',
+                'greenroom_inbox_taken', 'greenroom_inbox_log', 'greenroom_inbox_returned'
             )
             UNION ALL
             SELECT oid, 'FUNCTION ' || oid::regprocedure::text, proowner,

@@ -10,93 +10,121 @@ use tokio_postgres::types::{ToSql, Type};
 
 use super::access;
 use super::claimant::{ClaimError, Claimant};
+use super::companions::{self, Companions};
 use super::definition::Inbox;
+use super::kept::BatchId;
 use super::owner::OwnerTable;
-use super::table::{Backlog, Filter, InboxTable, Page, ROW_OVERHEAD, Row, RowId, Unread};
+use super::row::{ROW_OVERHEAD, Row, RowId};
+use super::scope::{Scope, check_guards, millis_of};
+use super::table::{Backlog, Filter, InboxTable, Page, Unread};
+use crate::store::records::digest;
 
 /// One for the rows, and one to count them.
 const CONNECTIONS: usize = 2;
 
 const LOCK_TIMEOUT: &str = "10s";
 
-/// [`RowId::inserted_at`] of the row `inbox`.
-const INSERTED_AT: &str = "floor(extract(epoch FROM inbox.inserted_at) * 1000)::bigint";
-
-const OWNER_CHANGED: &str = "the owner of the inbox has changed";
-
-/// The condition of a cluster that has not claimed the inbox.
-const NEVER: &str = "false";
-
 impl Inbox {
-    /// The SQL that creates the tables `greenroom_inbox` and `greenroom_inbox_owner`, and the
+    /// The SQL that creates the table `greenroom_inbox`, those whose names begin like it, and the
     /// function `greenroom_send(bytea)`, without default privileges. A node creates those that are
     /// missing. Put it into a migration if the application can start before the first node, or if
     /// the nodes may not create tables. It can run again, and then keeps all rows and grants.
-    pub const SCHEMA_SQL: &str = include_str!("inbox.sql");
+    pub const SCHEMA_SQL: &str = companions::SCHEMA_SQL;
 
     /// Defines the inbox in the database and the [schema](Postgres::schema) of `postgres`, which
     /// need not be those of the entities. The first cluster that starts it becomes its owner, and
     /// takes its rows over up to two connections.
     pub fn postgres(postgres: &Postgres) -> Self {
-        let name = match postgres.quoted_schema() {
-            Some(schema) => format!("{schema}.greenroom_inbox"),
-            None => "greenroom_inbox".to_owned(),
-        };
+        let schema = postgres.quoted_schema();
+        let prefix = schema.map(|schema| format!("{schema}."));
+        let scope = Scope::unclaimed(&prefix.unwrap_or_default());
 
         let mut pool = PostgresPool::new(postgres, CONNECTIONS, LOCK_TIMEOUT);
         // A claim that has lost a race must see the winner.
         pool.on_begin("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
+        // A late statement of an earlier relay must not change the log while another one does.
+        let lock = digest(scope.inbox.as_bytes())[0].cast_signed();
+        pool.on_begin(&format!("SELECT pg_advisory_xact_lock({lock})"));
 
         Self::new(PostgresInbox {
             postgres: postgres.clone(),
             pool,
-            name,
-            is_owner: Mutex::new(NEVER.to_owned()),
+            name: scope.inbox.clone(),
+            scope: Mutex::new(scope),
         })
     }
 }
 
-struct PostgresInbox {
+pub(super) struct PostgresInbox {
     postgres: Postgres,
-    pool: PostgresPool,
+    pub(super) pool: PostgresPool,
     /// With its schema, so that a read needs no transaction to set the search path.
     name: String,
-    /// The SQL condition that the last claim still holds.
-    is_owner: Mutex<String>,
+    /// That of the last claim.
+    scope: Mutex<Scope>,
 }
 
 impl PostgresInbox {
+    pub(super) fn scope(&self) -> Scope {
+        self.scope.lock().clone()
+    }
+
+    /// Runs a query with one row, which has the column `is_standby`.
+    pub(super) async fn query(
+        &self,
+        sql: &str,
+        parameters: &[(&(dyn ToSql + Sync), Type)],
+    ) -> Result<tokio_postgres::Row, Failure> {
+        let row = self.pool.call(sql, parameters, Duration::ZERO).await?;
+
+        // It can still have rows that were taken long ago.
+        if row.try_get("is_standby")? {
+            self.pool.close_idle();
+            return Err(Failure::message("the server is a standby"));
+        }
+        Ok(row)
+    }
+
     /// Returns the statement for a page. It has one row, so that it shows its snapshot even if the
     /// table is empty.
-    fn read_sql(&self, filter: Filter<'_>, max_size: usize) -> String {
+    fn read_sql(&self, last: BatchId, filter: Filter<'_>, max_size: usize) -> String {
         let comparison = match filter {
             Filter::Only { .. } => "= ANY",
             Filter::Except(_) => "<> ALL",
         };
         // One row more than a page shows where the next one begins.
         let limit = max_size.div_ceil(ROW_OVERHEAD) + 1;
-        let select = |transactions| {
+        let inserted_at = millis_of("inserted_at");
+        let select = |table: &str, read_as: &str, condition: &str| {
             format!(
-                "SELECT transaction_id, number, {INSERTED_AT} AS inserted_at, message
-                FROM {} AS inbox WHERE {transactions} AND transaction_id <= $4
+                "(SELECT {read_as} AS read_as, transaction_id, number,
+                    {inserted_at} AS inserted_at, message
+                FROM {table} WHERE {read_as} {condition} AND {read_as} <= $4
                     AND substr(message, 2, 8) {comparison} ($3)
-                ORDER BY transaction_id, number LIMIT {limit}",
-                self.name
+                ORDER BY {read_as}, number LIMIT {limit})"
             )
         };
-        let earlier = select("transaction_id = ANY ($2)");
-        let later = select("transaction_id >= $1");
-        let is_owner = self.is_owner.lock();
+
+        let scope = self.scope.lock();
+        let unread = [
+            select(&scope.inbox, "transaction_id", "= ANY ($2)"),
+            select(&scope.inbox, "transaction_id", ">= $1"),
+            // No negative transaction is ever open, so none is among the earlier ones.
+            select(&scope.returned, "place", ">= $1"),
+        ];
+        let unread = unread.join(" UNION ALL ");
+        let guards = scope.guards(last);
 
         format!(
             "SELECT
+                array_agg(read_as ORDER BY place) FILTER (WHERE fits) AS read_as,
                 array_agg(transaction_id ORDER BY place) FILTER (WHERE fits) AS transactions,
                 array_agg(number ORDER BY place) FILTER (WHERE fits) AS numbers,
                 array_agg(inserted_at ORDER BY place) FILTER (WHERE fits) AS times,
                 array_agg(message ORDER BY place) FILTER (WHERE fits) AS messages,
-                min(transaction_id) FILTER (WHERE NOT fits) AS next,
+                min(read_as) FILTER (WHERE NOT fits) AS next,
                 pg_is_in_recovery() AS is_standby,
-                {is_owner} AS is_owner,
+                {guards},
                 pg_snapshot_xmax(pg_current_snapshot())::text::bigint AS first_invisible,
                 ARRAY(SELECT pg_snapshot_xip(pg_current_snapshot())::text::bigint) AS open
             FROM (
@@ -104,8 +132,8 @@ impl PostgresInbox {
                     row_number() OVER page = 1
                         OR sum({ROW_OVERHEAD} + octet_length(message)) OVER page <= {max_size}
                         AS fits
-                FROM (({earlier}) UNION ALL ({later})) AS unread
-                WINDOW page AS (ORDER BY transaction_id, number ROWS UNBOUNDED PRECEDING)
+                FROM ({unread}) AS unread
+                WINDOW page AS (ORDER BY read_as, number ROWS UNBOUNDED PRECEDING)
             ) AS placed"
         )
     }
@@ -130,8 +158,8 @@ impl InboxTable for PostgresInbox {
             );
             self.pool.commit_one(&probe, &[], Duration::ZERO).await?;
 
-            let owners = OwnerTable::open(&self.pool, &self.name).await?;
-            Ok(access::report(&self.pool, &owners.schema).await?)
+            let tables = Companions::open(&self.pool, &self.name).await?;
+            Ok(access::report(&self.pool, &tables.schema).await?)
         })
     }
 
@@ -139,14 +167,14 @@ impl InboxTable for PostgresInbox {
         Box::pin(async move {
             let data_id = claimant.data_id().await?;
 
-            // A migration or a restore can add or remove the table at any time.
-            let owners = OwnerTable::open(&self.pool, &self.name).await;
-            let owners = owners.map_err(|error| ClaimError::Database(error.into()))?;
+            // A migration or a restore can add or remove the tables at any time.
+            let tables = Companions::open(&self.pool, &self.name).await;
+            let tables = tables.map_err(|error| ClaimError::Database(error.into()))?;
 
-            let is_owner = owners
+            let scope = OwnerTable::new(&tables.schema)
                 .claim(&self.pool, &claimant.cluster_name, data_id)
                 .await?;
-            *self.is_owner.lock() = is_owner;
+            *self.scope.lock() = scope;
             Ok(())
         })
     }
@@ -157,6 +185,7 @@ impl InboxTable for PostgresInbox {
 
     fn read<'a>(
         &'a self,
+        last: BatchId,
         unread: &'a Unread,
         filter: Filter<'a>,
         max_size: usize,
@@ -173,21 +202,15 @@ impl InboxTable for PostgresInbox {
                 (&tags, Type::BYTEA_ARRAY),
                 (&until, Type::INT8),
             ];
-            let sql = self.read_sql(filter, max_size);
-            let page = self.pool.call(&sql, &parameters, Duration::ZERO).await?;
-            // It can still have rows that were taken long ago.
-            if page.try_get("is_standby")? {
-                self.pool.close_idle();
-                return Err(Failure::message("the server is a standby"));
-            }
-            if !page.try_get::<_, bool>("is_owner")? {
-                return Err(Failure::message(OWNER_CHANGED));
-            }
+            let sql = self.read_sql(last, filter, max_size);
+            let page = self.query(&sql, &parameters).await?;
+            check_guards(&page)?;
 
             let column = |name| {
                 page.try_get(name)
                     .map(Option::<Vec<i64>>::unwrap_or_default)
             };
+            let read_as = column("read_as")?;
             let transactions = column("transactions")?;
             let numbers = column("numbers")?;
             let times = column("times")?;
@@ -199,6 +222,7 @@ impl InboxTable for PostgresInbox {
                     number: numbers[index],
                     inserted_at: times[index],
                 },
+                transaction: read_as[index],
                 message,
             };
             Ok(Page {
@@ -217,51 +241,12 @@ impl InboxTable for PostgresInbox {
         })
     }
 
-    fn delete<'a>(&'a self, rows: &'a [RowId]) -> BoxFuture<'a, Result<(), Failure>> {
-        Box::pin(async move {
-            let column = |get: fn(&RowId) -> i64| rows.iter().map(get).collect::<Vec<_>>();
-            let transactions = column(|row| row.transaction);
-            let numbers = column(|row| row.number);
-            let times = column(|row| row.inserted_at);
-            let parameters: [(&(dyn ToSql + Sync), Type); 3] = [
-                (&transactions, Type::INT8_ARRAY),
-                (&numbers, Type::INT8_ARRAY),
-                (&times, Type::INT8_ARRAY),
-            ];
-
-            // The subquery makes each row a lookup in the index. A join could be planned as a scan
-            // of the table, whose statistics are rarely right.
-            let name = &self.name;
-            let is_owner = self.is_owner.lock().clone();
-            let sql = format!(
-                "WITH deleted AS (
-                    DELETE FROM {name} WHERE {is_owner} AND ctid = ANY (ARRAY(
-                        SELECT (
-                            SELECT ctid FROM {name} AS inbox
-                            WHERE (inbox.transaction_id, inbox.number, {INSERTED_AT})
-                                = (taken.transaction_id, taken.number, taken.inserted_at)
-                        ) FROM unnest($1, $2, $3) AS taken (transaction_id, number, inserted_at)
-                    ))
-                ) SELECT {is_owner}"
-            );
-            let row = self
-                .pool
-                .commit_one(&sql, &parameters, Duration::ZERO)
-                .await?;
-
-            if !row.try_get::<_, bool>(0)? {
-                return Err(Failure::message(OWNER_CHANGED));
-            }
-            Ok(())
-        })
-    }
-
     fn measure(&self) -> BoxFuture<'_, Result<Backlog, Failure>> {
         Box::pin(async move {
             let sql = format!(
                 "SELECT count(*), greatest(extract(epoch FROM now() - min(inserted_at)), 0)::bigint
-                FROM {}",
-                self.name
+                FROM ({}) AS waiting",
+                self.scope().waiting()
             );
             let row = self.pool.call(&sql, &[], Duration::ZERO).await?;
 

@@ -5,7 +5,7 @@ use greenroom::Failure;
 use greenroom::codec::{self, CodecError};
 use serde::{Deserialize, Serialize};
 
-use super::table::Row;
+use super::row::Row;
 use crate::entity::context::EntityContext;
 use crate::entity::definition::{DurableEntity, NoEvents, Output};
 use crate::shard::queue::INBOX_SENDER;

@@ -5,54 +5,54 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use greenroom::Failure;
-use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 
 use super::claimant::{ClaimError, Claimant};
+use super::kept::{BatchId, KeptRows};
 use super::message::RecipientTag;
+use super::row::Row;
+use crate::wire::Refusal;
 
-/// The most bytes that the records of a row take in a commit, besides the row itself.
-pub(super) const ROW_OVERHEAD: usize = 512;
+/// The time after which a statement is given up, and its connection closed.
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) trait InboxTable: Send + Sync {
+pub(super) trait InboxTable: KeptRows {
     /// Creates the table and its function, if they are missing.
     fn create(&self) -> BoxFuture<'_, Result<(), Failure>>;
 
-    /// Makes `claimant` the owner, unless there is another. Reads and deletions need this, and fail
+    /// Makes `claimant` the owner, unless there is another. Reads and changes need this, and fail
     /// once the owner has changed.
     fn claim<'a>(&'a self, claimant: &'a Claimant) -> BoxFuture<'a, Result<(), ClaimError>>;
 
     /// Closes the connections, if there are any, until they are needed again.
     fn disconnect(&self) {}
 
-    /// Returns the first committed rows that `unread` and `filter` select, in the order of their
-    /// IDs. With a [`ROW_OVERHEAD`] each, they take up to `max_size` bytes, unless there is one.
+    /// Tells a table that has no clock of its own the wall time, in milliseconds.
+    fn observe_clock(&self, _now: u64) {}
+
+    /// Returns the first waiting rows that `unread` and `filter` select, by [`Row::transaction`]
+    /// and number. Their [sizes](Row::size) add up to at most `max_size`, unless there is only one.
+    /// Fails unless the log ends with the batch `last`.
     fn read<'a>(
         &'a self,
+        last: BatchId,
         unread: &'a Unread,
         filter: Filter<'a>,
         max_size: usize,
     ) -> BoxFuture<'a, Result<Page, Failure>>;
 
-    /// Deletes those of `rows` that exist, and returns once that is durable.
-    fn delete<'a>(&'a self, rows: &'a [RowId]) -> BoxFuture<'a, Result<(), Failure>>;
-
     fn measure(&self) -> BoxFuture<'_, Result<Backlog, Failure>>;
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct RowId {
-    /// The ID of the transaction that has inserted the row.
-    pub(super) transaction: i64,
-    /// Rises with each insert.
-    pub(super) number: i64,
-    /// By the clock of the database, in milliseconds since the Unix epoch.
-    pub(super) inserted_at: i64,
-}
-
-#[derive(Clone)]
-pub(super) struct Row {
-    pub(super) id: RowId,
-    pub(super) message: Vec<u8>,
+pub(super) async fn in_time<T>(
+    statement: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Refusal> {
+    match timeout(STATEMENT_TIMEOUT, statement).await {
+        Ok(result) => result.map_err(|error| Refusal::Unavailable(format!("{error:#}"))),
+        Err(_) => Err(Refusal::Unavailable(format!(
+            "the database has not answered within {STATEMENT_TIMEOUT:?}"
+        ))),
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -76,7 +76,7 @@ pub(super) struct Page {
 impl Page {
     /// Leaves all rows after the first `len` unread.
     pub(super) fn truncate(&mut self, len: usize) {
-        let left = self.rows.drain(len..).map(|row| row.id.transaction);
+        let left = self.rows.drain(len..).map(|row| row.transaction);
         self.next = left.chain(self.next).min();
     }
 }
@@ -93,12 +93,21 @@ pub(super) struct Backlog {
 /// Reading from the start would find the same rows. But PostgreSQL keeps the deleted ones for as
 /// long as any older transaction is open, and each read would have to pass them. A highest ID would
 /// not do, because transactions commit in any order. So this follows the snapshots, like PgQ.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Unread {
     /// This one and all later ones.
     pub(super) from: i64,
     /// Earlier ones that were still open, or have been read only in part.
     pub(super) earlier: BTreeSet<i64>,
+}
+
+impl Default for Unread {
+    fn default() -> Self {
+        Self {
+            from: i64::MIN,
+            earlier: BTreeSet::new(),
+        }
+    }
 }
 
 impl Unread {

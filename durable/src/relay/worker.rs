@@ -10,19 +10,19 @@ use greenroom::Failure;
 use greenroom_protocols::host::Retry;
 use greenroom_resilience::logging;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::claimant::{ClaimError, Claimant};
+use super::history::History;
 use super::message::{RecipientTag, decode_row, tag_of};
+use super::row::{ROW_OVERHEAD, Row, RowId};
 use super::sender::InvalidRow;
-use super::table::{Backlog, Filter, InboxTable, Page, ROW_OVERHEAD, Row, RowId, Unread};
+use super::table::{Backlog, Filter, InboxTable, Page, Unread, in_time};
 use crate::delivery::dispatcher::{Room, Uncommitted};
-use crate::engine::BacklogLimit;
 use crate::handle::{OwnedShard, SharedEngine};
 use crate::shard::commit::Commit;
 use crate::shard::queue::{INBOX_SENDER, Route};
-use crate::shard::state::AwaitedWrite;
-use crate::store::records::{Address, Body, EntityKeys, KeySeed, decode, encode};
+use crate::store::records::{Address, Body};
 use crate::wire::Refusal;
 use crate::workers::waiting::RETRY_DELAYS;
 
@@ -39,9 +39,6 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(5);
 /// How many times its own duration a count is followed by a pause, because it reads all rows.
 const MEASURE_PAUSE_FACTOR: u32 = 20;
 
-/// The time after which a statement is given up, and its connection closed.
-const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
-
 /// The size of the smallest page that is read.
 const MIN_PAGE_SIZE: usize = 64 << 10;
 
@@ -49,6 +46,8 @@ pub(super) struct Relay {
     pub(super) engine: Arc<SharedEngine>,
     pub(super) table: Box<dyn InboxTable>,
     pub(super) claimant: Claimant,
+    /// How long taken rows are kept.
+    pub(super) retention: Duration,
     /// Set while this node runs the relay, and has found that another cluster owns the inbox.
     pub(super) other_owner: Mutex<Option<String>>,
     /// The last count, and when it was taken. `None` while another node runs the relay.
@@ -127,18 +126,16 @@ impl Relay {
     /// Takes rows for one [`RESTART_INTERVAL`].
     async fn relay_from_start(&self, shard: &OwnedShard) -> Result<(), Refusal> {
         in_time(self.claim()).await?;
+        self.table.observe_clock(self.engine.wall_time());
 
-        // Only rows whose messages are durable may be deleted.
-        shard.flush(AwaitedWrite::Last).await?;
-        if let Some(record) = shard.get(EntityKeys(INBOX_SENDER).taken_rows()).await? {
-            in_time(self.table.delete(&decode::<Vec<RowId>>(&record)?)).await?;
-        }
-
+        let mut history = History::open(shard, &*self.table, self.retention).await?;
         let mut progress = Progress::default();
         let end = Instant::now() + RESTART_INTERVAL;
         while Instant::now() < end {
-            let of_full = self.refill(shard, &mut progress).await?;
-            let of_others = self.take_next(shard, &mut progress).await?;
+            history.expire_if_due().await?;
+
+            let of_full = self.refill(shard, &mut history, &mut progress).await?;
+            let of_others = self.take_next(shard, &mut history, &mut progress).await?;
             if of_full.max(of_others) == Remaining::Nothing {
                 sleep(POLL_INTERVAL).await;
             }
@@ -173,6 +170,7 @@ impl Relay {
     async fn take_next(
         &self,
         shard: &OwnedShard,
+        history: &mut History<'_>,
         progress: &mut Progress,
     ) -> Result<Remaining, Refusal> {
         // The more rows a recipient gets at once, the less each one costs.
@@ -181,7 +179,7 @@ impl Relay {
         let Progress { unread, full, .. } = progress;
         let tags: Vec<_> = full.keys().cloned().collect();
         let mut page = self
-            .read(unread, Filter::Except(&tags), wanted_size)
+            .read(history, unread, Filter::Except(&tags), wanted_size)
             .await?;
         let mut remaining = page.remaining();
 
@@ -193,7 +191,7 @@ impl Relay {
                 continue;
             }
 
-            let (to, body) = message_of(row)?;
+            let (to, body) = message_of(row, history)?;
             match batch.room_for(shard, &to) {
                 Room::Ample | Room::Little => batch.add(shard, row, to, body),
                 Room::NoneForRecipient => {
@@ -213,7 +211,7 @@ impl Relay {
             }
         }
 
-        self.take(shard, batch).await?;
+        self.take(history, batch).await?;
         unread.advance(page.next, &page.invisible);
         Ok(remaining)
     }
@@ -222,6 +220,7 @@ impl Relay {
     async fn refill(
         &self,
         shard: &OwnedShard,
+        history: &mut History<'_>,
         progress: &mut Progress,
     ) -> Result<Remaining, Refusal> {
         let mut ready = progress.take_ready(shard);
@@ -236,7 +235,7 @@ impl Relay {
         let filter = Filter::Only { tags: &tags, until };
 
         let wanted_size = size_after(progress.refilled_size);
-        let page = self.read(&unread, filter, wanted_size).await?;
+        let page = self.read(history, &unread, filter, wanted_size).await?;
 
         // The first transaction that is left, for each recipient that fills up again.
         let mut left = BTreeMap::<_, i64>::new();
@@ -247,18 +246,18 @@ impl Relay {
                 recipient.has_had_turn = true;
             }
 
-            let (to, body) = message_of(row)?;
+            let (to, body) = message_of(row, history)?;
             if let Some(first) = left.get_mut(&tag) {
-                *first = row.id.transaction.min(*first);
+                *first = row.transaction.min(*first);
             } else if let Room::Ample | Room::Little = batch.room_for(shard, &to) {
                 batch.add(shard, row, to, body);
             } else {
-                left.insert(tag, row.id.transaction);
+                left.insert(tag, row.transaction);
             }
         }
 
         progress.refilled_size = batch.size;
-        self.take(shard, batch).await?;
+        self.take(history, batch).await?;
 
         for (tag, mut recipient) in ready {
             let next = left.get(&tag).copied().into_iter().chain(page.next).min();
@@ -277,40 +276,41 @@ impl Relay {
     /// Reads up to `wanted_size` bytes of rows, or as many as fit into one commit.
     async fn read(
         &self,
+        history: &History<'_>,
         unread: &Unread,
         filter: Filter<'_>,
         wanted_size: usize,
     ) -> Result<Page, Refusal> {
         let max_size = wanted_size.min(self.engine.settings.max_commit_size() - ROW_OVERHEAD);
-        let mut page = in_time(self.table.read(unread, filter, max_size)).await?;
+        let page = self.table.read(history.last(), unread, filter, max_size);
+        let mut page = in_time(page).await?;
 
-        // A transaction can get its ID early, and send only after another one has committed.
-        page.rows.sort_by_key(|row| row.id.number);
+        page.rows.sort_by_key(Row::order);
         Ok(page)
     }
 
-    /// Commits the messages of `batch`, and then deletes its rows.
-    async fn take(&self, shard: &OwnedShard, batch: Batch) -> Result<(), Refusal> {
+    /// Commits the messages of `batch`, and then moves its rows out of the table.
+    async fn take(&self, history: &mut History<'_>, batch: Batch) -> Result<(), Refusal> {
         let Batch {
-            mut commit, rows, ..
+            mut commit,
+            rows,
+            size,
+            ..
         } = batch;
         if rows.is_empty() {
             return Ok(());
         }
 
-        commit.put(EntityKeys(INBOX_SENDER).taken_rows(), encode(&rows));
         commit.needs_space = true;
         // The room has been checked for each row.
         commit.exceeds_backlog = true;
-        shard.settings().check_size(&commit)?;
 
-        let committed = shard.commit(commit, BacklogLimit::Normal)?;
-        shard
-            .flush(AwaitedWrite::Sequence(committed.sequence))
-            .await?;
-        self.taken.fetch_add(rows.len() as u64, Ordering::Relaxed);
+        let previous = history.last();
+        let taken = history.record(commit, rows, size).await?;
+        self.taken
+            .fetch_add(taken.rows.len() as u64, Ordering::Relaxed);
 
-        in_time(self.table.delete(&rows)).await
+        history.keep(previous, &[taken]).await
     }
 
     async fn measure(&self) -> ! {
@@ -391,7 +391,7 @@ impl Batch {
         let context = shard.context();
         context.enqueue_message(&mut self.commit, INBOX_SENDER.into(), to, body);
         self.rows.push(row.id);
-        self.size += ROW_OVERHEAD + row.message.len();
+        self.size += row.size();
     }
 }
 
@@ -401,23 +401,12 @@ fn size_after(taken_size: usize) -> usize {
     (2 * taken_size).max(MIN_PAGE_SIZE)
 }
 
-fn message_of(row: &Row) -> Result<(Address, Body), Refusal> {
+fn message_of(row: &Row, history: &History<'_>) -> Result<(Address, Body), Refusal> {
     let (to, payload) = decode_row(&row.message).or_else(|error| InvalidRow::wrap(row, &error))?;
 
-    // If a restore brings the row back, the tasks that it starts have the same idempotency keys.
-    let seed = KeySeed::new(&("row", row.id), row.id.inserted_at.cast_unsigned());
     let body = Body {
-        seed: Some(seed),
+        seed: Some(row.seed(history.begun_at)),
         ..Body::message(payload)
     };
     Ok((to, body))
-}
-
-async fn in_time<T>(statement: impl Future<Output = Result<T, Failure>>) -> Result<T, Refusal> {
-    match timeout(STATEMENT_TIMEOUT, statement).await {
-        Ok(result) => result.map_err(|error| Refusal::Unavailable(format!("{error:#}"))),
-        Err(_) => Err(Refusal::Unavailable(format!(
-            "the database has not answered within {STATEMENT_TIMEOUT:?}"
-        ))),
-    }
 }

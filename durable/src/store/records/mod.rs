@@ -21,7 +21,7 @@
 //! | `ENTITIES`, entity, `REQUEST`, 0xfe, hash, expiry | the number of a [trace](TraceKeys) |
 //! | `ENTITIES`, entity, `PART`, revision, index | a part of a large snapshot |
 //! | `ENTITIES`, partition, `UNFINISHED`, saga | nothing; the saga has not finished |
-//! | `ENTITIES`, the sender of the inbox, `TAKEN_ROWS` | the IDs of the rows that it took last |
+//! | `ENTITIES`, the sender of the inbox, `TAKEN_ROWS`, ... | see `relay/batch_log.rs` |
 //! | `FEED`, offset after the last entry | the [`FeedEntry`]s of one tail |
 //! | `KEYS`, entity | nothing; the entity has a state |
 //! | `SAGAS`, ... | the records of [sagas](crate::saga) |

@@ -7,6 +7,7 @@ mod delivery;
 mod exactly_once;
 mod history;
 mod inbox;
+mod inbox_restores;
 #[cfg(feature = "long")]
 mod lease_lapses;
 mod projections;

@@ -5,4 +5,5 @@ mod formats;
 mod load;
 mod owner;
 mod privileges;
+mod restores;
 mod table;

@@ -213,14 +213,19 @@ async fn inbox_of_an_earlier_migration_is_refused_with_the_sql_to_run() {
         refusal
     };
 
+    let first = refusal().await;
     let grant = "GRANT SELECT, INSERT ON public.greenroom_inbox_owner TO node";
-    assert_contains(&refusal().await, &["Inbox::SCHEMA_SQL", grant]);
+    assert_contains(&first, &["Inbox::SCHEMA_SQL", grant]);
 
-    // A role that cannot see the owner must not take rows.
+    // A role that cannot see the owner, or cannot keep the rows, must not take any.
     execute(&client, Inbox::SCHEMA_SQL).await;
-    assert_eq!(remedy(&refusal().await), grant);
+    assert_eq!(remedy(&refusal().await), remedy(&first));
 
     execute(&client, grant).await;
+    let last = refusal().await;
+    assert_contains(&last, &["public.greenroom_inbox_taken"]);
+
+    execute(&client, remedy(&last)).await;
     let shop = start(builder(&server).cluster_name("shop")).await;
     let lists = start_inbox(&shop, &database).await.unwrap();
     expect_taken(&client, &lists, 1).await;
