@@ -8,6 +8,7 @@ mod client;
 mod drain;
 mod entity;
 mod history;
+mod in_doubt;
 mod journal;
 mod members;
 mod new;
@@ -81,6 +82,8 @@ enum Command {
     /// List or resolve in-doubt transactions
     #[command(subcommand)]
     Transactions(transactions::Transactions),
+    /// List all work that is in doubt after a restore, with the commands that decide it
+    InDoubt,
     /// Move shards to another PostgreSQL database
     #[command(subcommand)]
     Shards(shards::Shards),
@@ -127,6 +130,7 @@ async fn main() -> ExitCode {
         Command::Projections(command) => command.run(connection, &output).await,
         Command::Sagas(command) => command.run(connection, &output).await,
         Command::Transactions(command) => command.run(connection, &output).await,
+        Command::InDoubt => in_doubt::run(connection, &output).await,
         Command::Shards(command) => command.run(&output).await,
         Command::Verify(command) => command.run(connection, &output).await,
         Command::Backup(command) => command.run(connection, &output).await,

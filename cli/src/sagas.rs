@@ -19,6 +19,18 @@ pub(crate) enum Sagas {
     Resume(Saga),
     /// Compensate a saga, unless its outcome is already decided
     Cancel(Saga),
+    /// Let a saga that is in doubt after a restore time out and give up again
+    ClearDoubt {
+        /// The name under which the nodes started the sagas
+        #[arg(required_unless_present = "all")]
+        name: Option<String>,
+        /// The ID of the saga
+        #[arg(required_unless_present = "all")]
+        id: Option<String>,
+        /// Do so for all sagas, as after an import that has lost nothing
+        #[arg(long, conflicts_with_all = ["name", "id"])]
+        all: bool,
+    },
     /// Record an outcome without running any more steps or compensations
     ForceFinish {
         #[command(flatten)]
@@ -40,7 +52,7 @@ pub(crate) struct Saga {
 impl Sagas {
     pub(crate) async fn run(self, connection: &Connection, output: &Output) -> Result<()> {
         let client = connection.client()?;
-        let (Saga { name, id }, action, done) = match &self {
+        let (name, id, action, done) = match &self {
             Self::List => {
                 let list: Listing<UnfinishedSaga> = client.get(&["sagas"]).await?;
                 output.warn_all(&list.warnings);
@@ -54,9 +66,20 @@ impl Sagas {
                     .await?;
                 return output.print(&timeline, || show(&timeline));
             }
-            Self::Resume(saga) => (saga, "resume", "resumed"),
-            Self::Cancel(saga) => (saga, "cancel", "requested the cancellation of"),
-            Self::ForceFinish { saga, outcome } => (saga, outcome.as_str(), "finished"),
+            Self::Resume(Saga { name, id }) => (name, id, "resume", "resumed"),
+            Self::Cancel(Saga { name, id }) => {
+                (name, id, "cancel", "requested the cancellation of")
+            }
+            Self::ClearDoubt { name, id, .. } => {
+                let Some((name, id)) = name.as_ref().zip(id.as_ref()) else {
+                    let path = ["in-doubt", "sagas"];
+                    let count: usize = client.call(Method::DELETE, &path, &[]).await?;
+                    return output
+                        .print(&count, || format!("cleared the doubt about {count} sagas"));
+                };
+                (name, id, "clear-doubt", "cleared the doubt about")
+            }
+            Self::ForceFinish { saga, outcome } => (&saga.name, &saga.id, &**outcome, "finished"),
         };
 
         let query = [("id", id.as_str()), ("action", action)];

@@ -13,6 +13,7 @@ use greenroom::codec::reflection::MessageType;
 use greenroom::remote::RemoteMessage;
 use greenroom::{Actor, ActorRef, Failure, KeyedActors, SpawnKeyedActors};
 use greenroom_durable::EntityRuntime;
+use greenroom_durable::backup::token_floor;
 use greenroom_durable::inspect::{ClusterInfo, Inspector};
 use greenroom_durable::saga::{
     AnySagas, Choreography, ChoreographyExt, SagaDefinition, SagaName, Sagas, SagasExt,
@@ -35,6 +36,7 @@ use greenroom_protocols::replicated_log::{Leadership, ReplicatedLog, StateMachin
 use greenroom_protocols::sharding::{ShardLease, Sharding};
 use greenroom_protocols::two_phase::{
     Coordinator, CoordinatorExt, Participant, ParticipantKey, ParticipantKeyExt, ResourceManager,
+    TwoPhaseConfig,
 };
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -400,11 +402,8 @@ impl Cluster {
         Box::pin(async move {
             let start = async {
                 let log = self.backend().checked_services().await?.decisions;
-                let node = self.node().name();
-
-                // The name must be unique in the cluster, and is shorter than a node's name can be.
-                let name = format!("{node:.21}.{:08x}", crc32c::crc32c(node.as_bytes()));
-                let config = self.0.config.two_phase.clone();
+                let name = self.coordinator_name();
+                let config = self.two_phase_config();
                 let coordinator =
                     Coordinator::open_replicated(self.system(), &name, &log, config).await?;
                 self.registry()
@@ -419,6 +418,23 @@ impl Cluster {
             };
             self.0.coordinator.get_or_try_init(init).await.cloned()
         })
+    }
+
+    /// Returns a name that is unique in the cluster, and shorter than a node's name can be.
+    ///
+    /// It changes with each restore. A participant forgets a coordinator's outcomes when that
+    /// begins a new epoch, but others in doubt need those of the lost cluster. The replacement of
+    /// the old coordinator delivers the decisions that the backup has, and begins no transaction.
+    fn coordinator_name(&self) -> String {
+        let node = self.node().name();
+        let checksum = crc32c::crc32c(node.as_bytes()) ^ u32::from(self.0.config.cluster_id);
+        format!("{node:.21}.{checksum:08x}")
+    }
+
+    fn two_phase_config(&self) -> TwoPhaseConfig {
+        let config = &self.0.config;
+        let first_epoch = token_floor(config.cluster_id);
+        config.two_phase.clone().first_epoch(first_epoch)
     }
 
     /// Recovers `resource` and starts the two-phase commit participant `key` for it, which the
@@ -444,7 +460,7 @@ impl Cluster {
         resource: Arc<P>,
     ) -> Result<Participant<P>, ClusterError> {
         let start = async {
-            let config = self.0.config.two_phase.clone();
+            let config = self.two_phase_config();
             let Services {
                 decisions, locks, ..
             } = self.backend().checked_services().await?;

@@ -18,6 +18,7 @@ mod fleet;
 mod formats;
 mod gray_failures;
 mod history;
+mod in_doubt;
 mod in_process;
 mod journal;
 mod maintenance;

@@ -9,8 +9,8 @@ use super::reconfigure::Step;
 use super::sagas::Command;
 use super::transactions::Resolution;
 use super::{
-    Changed, EntityHistory, ErrorBody, InDoubtTransaction, Listing, LogVerification, MemberStatus,
-    NodeStatus, SagaTimeline, UnfinishedSaga,
+    Changed, EntityHistory, ErrorBody, InDoubtTransaction, InDoubtWork, Listing, LogVerification,
+    MemberStatus, NodeStatus, SagaTimeline, UnfinishedSaga,
 };
 use crate::node::admin_agent::AgentMsg;
 
@@ -43,6 +43,7 @@ fn bodies_match_their_fixture() {
             ("sagas", json::<Listing<UnfinishedSaga>>),
             ("timeline", json::<SagaTimeline>),
             ("transactions", json::<Listing<InDoubtTransaction>>),
+            ("in-doubt", json::<Listing<InDoubtWork>>),
             ("resolved", json::<Listing<String>>),
             ("peer-step", json::<Step>),
             ("peer-saga-command", json::<Command>),

@@ -27,6 +27,7 @@ mod dashboard;
 mod drain;
 mod entities;
 mod error;
+mod in_doubt;
 mod parked;
 mod peers;
 mod projections;
@@ -48,7 +49,8 @@ pub(crate) use auth::load_token;
 pub use backup::BACKUP_WARNING_HEADER;
 pub use cbor::record_to_json;
 pub use responses::{
-    Changed, EntityEvent, EntityHistory, ErrorBody, InDoubtTransaction, Listing, LogStatus,
-    LogVerification, MemberStatus, NodeStatus, Role, SagaTimeline, TimelineEvent, UnfinishedSaga,
+    Changed, EntityEvent, EntityHistory, ErrorBody, InDoubtTransaction, InDoubtWork, Listing,
+    LogStatus, LogVerification, MemberStatus, NodeStatus, Role, SagaTimeline, TimelineEvent,
+    UnfinishedSaga,
 };
 pub(crate) use server::{Server, start};

@@ -116,7 +116,7 @@ pub struct UnfinishedSaga {
     pub name: String,
     /// The ID of the saga.
     pub id: String,
-    /// `running`, `retrying`, `waiting`, `compensating`, `stuck` or `suspended`.
+    /// `running`, `retrying`, `waiting`, `compensating`, `in doubt`, `stuck` or `suspended`.
     pub state: String,
     /// The reason for that state in one line, which summarizes the following fields.
     pub details: String,
@@ -202,6 +202,22 @@ pub struct InDoubtTransaction {
     pub locks: Vec<String>,
     /// The decision in the cluster's decision log, if it has one and could be read.
     pub recorded: Option<Decision>,
+}
+
+/// Something that a cluster which was lost in a restore may have done.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct InDoubtWork {
+    /// `task`, `saga`, `transaction`, `inbox`, or `pause` until the work is resumed.
+    pub kind: String,
+    /// The ID of a task or a transaction, or `NAME/ID` for a saga. Empty for the other kinds.
+    pub id: String,
+    /// How far the restored data says that it has got.
+    pub details: String,
+    /// The keys under which its receivers have recorded what they have done.
+    pub idempotency_keys: Vec<String>,
+    /// The alternative commands that decide it, each with a shell comment that says when.
+    pub commands: Vec<String>,
 }
 
 impl<T> Listing<T> {

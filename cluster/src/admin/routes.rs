@@ -6,8 +6,8 @@ use axum::routing::{any, delete, get, post, put};
 
 use super::error::ApiError;
 use super::{
-    backup, drain, entities, parked, peers, projections, reconfigure, sagas, status, tasks,
-    transactions, verify,
+    backup, drain, entities, in_doubt, parked, peers, projections, reconfigure, sagas, status,
+    tasks, transactions, verify,
 };
 use crate::cluster::Cluster;
 
@@ -43,6 +43,8 @@ pub(super) fn for_clients(cluster: &Cluster) -> Router {
         .route("/v1/pause", put(tasks::pause).delete(tasks::resume))
         .route("/v1/projections", post(projections::control))
         .route("/v1/sagas/{name}", post(sagas::control))
+        .route("/v1/in-doubt", get(in_doubt::list))
+        .route("/v1/in-doubt/sagas", delete(in_doubt::clear_sagas))
         .route("/v1/transactions", get(transactions::list))
         .route("/v1/transactions/resolve", post(transactions::resolve));
 

@@ -27,6 +27,8 @@ use crate::components::ClusterExt;
 enum Action {
     Resume,
     Cancel,
+    #[serde(rename = "clear-doubt")]
+    ClearDoubt,
     /// Finishes the saga as completed, without running anything.
     Completed,
     /// Finishes the saga as compensated, without running anything.
@@ -45,7 +47,7 @@ pub(super) struct Selection {
 }
 
 /// Maps each saga name to one node that has started it. Also returns the errors of other nodes.
-async fn hosts(peers: &Peers<'_>) -> (BTreeMap<String, String>, Vec<String>) {
+pub(super) async fn hosts(peers: &Peers<'_>) -> (BTreeMap<String, String>, Vec<String>) {
     let (nodes, warnings) = peers.query_all::<Vec<String>>("/peer/sagas").await;
     let mut hosts = BTreeMap::new();
     for (node, names) in nodes {
@@ -98,7 +100,8 @@ pub(super) async fn list_local(
 
     // Those that need an operator come first, so that the limit does not hide them.
     all.sort_by_key(|saga| {
-        let needs_operator = !saga.failed_compensations.is_empty() || saga.suspended.is_some();
+        let is_stuck = !saga.failed_compensations.is_empty() || saga.suspended.is_some();
+        let needs_operator = is_stuck || saga.is_in_doubt;
         let is_failing = !saga.failing.is_empty();
         Reverse((needs_operator, is_failing))
     });
@@ -150,7 +153,7 @@ fn describe_wait(WaitingStep { step, until, .. }: &WaitingStep, from: SystemTime
     describe_step(step, &format!("waits for up to {seconds} s"))
 }
 
-fn describe_state(saga: &ActiveSaga, now: SystemTime) -> (&'static str, String) {
+pub(super) fn describe_state(saga: &ActiveSaga, now: SystemTime) -> (&'static str, String) {
     if let Some(reason) = &saga.suspended {
         return ("suspended", reason.clone());
     }
@@ -163,11 +166,19 @@ fn describe_state(saga: &ActiveSaga, now: SystemTime) -> (&'static str, String) 
         let what = format!("failed {} times: {}", failed.attempts, failed.error);
         describe_step(&failed.step, &what)
     });
-    let waiting = saga.waiting.iter().map(|wait| describe_wait(wait, now));
+    let waiting = saga.waiting.iter().map(|wait| {
+        if saga.is_in_doubt && wait.until <= now {
+            describe_step(&wait.step, "is overdue")
+        } else {
+            describe_wait(wait, now)
+        }
+    });
     let details: Vec<_> = stuck.chain(failing).chain(waiting).collect();
 
     let state = if !saga.failed_compensations.is_empty() {
         "stuck"
+    } else if saga.is_in_doubt {
+        "in doubt"
     } else if saga.is_compensating {
         "compensating"
     } else if !saga.failing.is_empty() {
@@ -201,6 +212,7 @@ fn describe_event(event: HistoryEvent) -> TimelineEvent {
         Kind::AbortRequested(reason) => format!("aborted: {reason}"),
         Kind::CompensationStarted => "compensation started".to_owned(),
         Kind::Finished(outcome) => format!("saga {}", describe_outcome(outcome)),
+        Kind::DoubtCleared => "an operator cleared the doubt".to_owned(),
         other => format!("{other:?}"),
     };
 
@@ -270,6 +282,7 @@ pub(super) async fn control_local(
     let result = match action {
         Action::Resume => sagas.resume(&id).await,
         Action::Cancel => sagas.cancel(&id).await,
+        Action::ClearDoubt => sagas.clear_doubt(&id).await,
         Action::Completed => sagas.force_finish(&id, SagaOutcome::Completed).await,
         Action::Compensated => sagas.force_finish(&id, SagaOutcome::Compensated).await,
     };

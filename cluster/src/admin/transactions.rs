@@ -30,7 +30,7 @@ pub(super) struct Resolution {
     force: bool,
 }
 
-fn parse_id(text: &str) -> Result<TransactionId, ApiError> {
+pub(super) fn parse_id(text: &str) -> Result<TransactionId, ApiError> {
     let parse = || {
         let mut parts = text.rsplitn(3, '/');
         Some(TransactionId {

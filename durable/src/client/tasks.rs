@@ -134,6 +134,42 @@ impl EntityRuntime {
         self.list_tasks(TaskKey::all(), limit).await
     }
 
+    /// Like [`pending_tasks`](Self::pending_tasks), for those that a cluster which was lost in a
+    /// restore may have run.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store or the shard coordinator is unavailable.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn tasks_in_doubt(&self, limit: usize) -> Result<Vec<TaskInfo>, CommandError> {
+        let mut tasks = Vec::new();
+        for entity_type in self.entity_types().await? {
+            for (shard, _) in self.first_keys(&entity_type, TaskKey::all()).await? {
+                let scans = vec![Scan::new(shard, TaskKey::all(), limit.max(1))];
+                let records = self
+                    .node()
+                    .read_all(&entity_type, scans, usize::MAX)
+                    .await?;
+
+                for (_, value) in records.iter().flatten() {
+                    if tasks.len() == limit {
+                        return Ok(tasks);
+                    }
+
+                    let task: TaskSummary = decode(value).map_err(Refusal::from)?;
+                    if self.sharding().may_have_been_lost(task.seed.earliest) {
+                        tasks.push(TaskInfo::decode(&entity_type, value)?);
+                    }
+                }
+            }
+        }
+
+        Ok(tasks)
+    }
+
     /// Makes the task `id` due now, if it is parked or waits for its next attempt. Returns `false`
     /// if it has ended.
     ///

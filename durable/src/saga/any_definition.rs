@@ -16,10 +16,13 @@ use super::definition::{Definition, StepFn, StepHandlers, WaitFn};
 use super::input::{AnyInput, MigrateResult, SagaInput, migrate_value};
 use super::step_context::StepOutput;
 use crate::capability::Capability;
+use crate::store::records::{digest, encode};
 
 type DecodeFn = dyn Fn(&str, &[u8]) -> Result<SagaInput, CodecError> + Send + Sync;
 
 type CompareFn = dyn Fn(&[u8], &[u8]) -> Result<bool, CodecError> + Send + Sync;
+
+type CanonicalFn = dyn Fn(&[u8]) -> Result<Vec<u8>, CodecError> + Send + Sync;
 
 /// One version of a saga definition.
 pub(crate) struct AnyDefinition {
@@ -36,6 +39,7 @@ pub(crate) struct AnyDefinition {
     pub(crate) steps: Vec<StepHandlers<AnyInput>>,
     pub(super) decode: Box<DecodeFn>,
     pub(super) is_repeat: Box<CompareFn>,
+    pub(super) canonical: Box<CanonicalFn>,
     pub(super) migrate_result: MigrateResult,
 }
 
@@ -84,6 +88,20 @@ impl AnyDefinition {
     pub(crate) fn is_same_input(&self, stored: &[u8], input: &[u8]) -> Result<bool, CodecError> {
         run_user_code(|| (self.is_repeat)(stored, input))
             .map_err(|error| error.in_record("the input of a saga"))
+    }
+
+    /// Returns the hash from which the idempotency keys of the saga `id` among the sagas `name`
+    /// follow. Unlike the record of the `input`, it depends neither on the version nor on the order
+    /// of maps and sets.
+    pub(crate) fn start_hash(
+        &self,
+        name: &str,
+        id: &str,
+        input: &[u8],
+    ) -> Result<[u64; 2], CodecError> {
+        let content = run_user_code(|| (self.canonical)(input))
+            .map_err(|error| error.in_record(format_args!("input of saga {id:?}")))?;
+        Ok(digest(&encode(&("saga", name, id, digest(&content)))))
     }
 
     /// Returns the result or the signal of `step` that is stored as `record`.
@@ -182,6 +200,9 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Definition<I> {
                 codec::is_repeat(stored, input, &|record| {
                     codec::decode(record, version, migrate)
                 })
+            }),
+            canonical: Box::new(move |record| {
+                codec::canonical(&codec::decode(record, version, migrate)?)
             }),
         }
     }

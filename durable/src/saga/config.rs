@@ -106,9 +106,10 @@ impl SagaConfig {
     /// exceed the time for which any client retries. Default: 24 hours, like the idempotency keys
     /// of payment APIs.
     ///
-    /// The new saga has new idempotency keys. Both retention periods are those of the definition
-    /// when a saga finishes, and follow the wall clock. Finished sagas are on disk and in the
-    /// backups, however many there are.
+    /// The new saga has new idempotency keys, because a hash of the ID and the input is kept for
+    /// another 400 days. Both retention periods are those of the definition when a saga finishes,
+    /// and follow the wall clock. Finished sagas are on disk and in the backups, however many there
+    /// are.
     pub const fn retention(mut self, duration: Duration) -> Self {
         self.retention = duration;
         self

@@ -347,11 +347,35 @@ impl<I, O> Sagas<I, O> {
         self.shared.control(&id.into(), Action::Resume).await
     }
 
+    /// Lets the saga `id` time out and give up again, like `greenroom sagas clear-doubt`. Returns
+    /// `false` if it does not exist or has finished.
+    ///
+    /// After a restore, each saga that can have started before the work was resumed is
+    /// [in doubt](ActiveSaga::is_in_doubt), because the lost cluster may have finished it. It only
+    /// goes forward: its waits for signals and its deadline do not expire, and its steps are
+    /// retried unless another service confirms a refusal. Call this once its receivers show that
+    /// nothing has happened that the saga does not know. Otherwise, send the lost
+    /// [signal](Self::signal) again, or call [`force_finish`](Self::force_finish). A
+    /// [cancellation](Self::cancel) also ends the doubt.
+    ///
+    /// See `docs/cluster/backup.md`.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`cancel`](Self::cancel).
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the doubt may or may not be cleared.
+    pub async fn clear_doubt(&self, id: impl Into<String>) -> Result<bool, SagaError> {
+        self.shared.control(&id.into(), Action::ClearDoubt).await
+    }
+
     /// Finishes the saga `id` with `outcome`, without running any more steps or compensations.
     /// Returns `false` if the saga does not exist or has finished.
     ///
     /// This is for a saga that cannot finish, such as one that was restored after it had finished.
-    /// The caller must make its effects agree with `outcome`. See `docs/protocols/backup.md#sagas`.
+    /// The caller must make its effects agree with `outcome`. See `docs/cluster/backup.md`.
     ///
     /// # Errors
     ///
@@ -674,6 +698,7 @@ impl Shared {
                     outcome == outcome_of(&result)
                 }
                 (Action::Cancel, Answer::Finished(result)) => result == Err(Aborted::Cancelled),
+                (Action::ClearDoubt, Answer::Finished(_)) => true,
                 (_, answer) => matches!(answer, Answer::Done),
             })
         })

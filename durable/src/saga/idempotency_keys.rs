@@ -1,10 +1,13 @@
 //! [`Executor`]: numbers the runs of sagas, and issues their idempotency keys.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use greenroom::System;
 use greenroom_protocols_core::saga::IdempotencyKey;
 use parking_lot::Mutex;
+
+use crate::store::records::{digest, encode};
 
 /// The most ranges of open runs in an idempotency key. Beyond that, the closest ones are joined,
 /// and receivers keep the outcomes of the runs between them for longer.
@@ -13,6 +16,21 @@ const MAX_OPEN_RANGES: usize = 32;
 /// The ranges are computed again once this fraction of the open runs has ended, so that the cost
 /// per run is constant.
 const REFRESH_DIVISOR: usize = 16;
+
+/// For how long after its retention the ID of a saga leaves a trace, which gives the next saga with
+/// that ID and input other keys. It covers an ID that is used once a year.
+pub(super) const TRACE_RETENTION: Duration = Duration::from_hours(400 * 24);
+
+/// Returns the cause in the keys of a saga with the start `hash`, if the saga with the number
+/// `previous` has had the same one. The first half stays the same.
+///
+/// A count of the uses would not do: a restore resets it, so a new saga would get the keys of a
+/// lost one. The numbers of sagas do not repeat.
+pub(super) fn after_use(hash: [u64; 2], previous: u64) -> [u64; 2] {
+    let [high, _] = hash;
+    let [low, _] = digest(&encode(&(hash, previous)));
+    [high, low]
+}
 
 /// The source of the idempotency keys of one partition. It has a persistent name, an epoch that
 /// rises with each restart, and the numbers of the runs that have not ended.

@@ -12,7 +12,8 @@ pub struct SagasInfo {
     pub in_flight: usize,
     /// The number of sagas that only sleep or wait for signals.
     pub waiting: u64,
-    /// The IDs of the sagas that need an operator: a compensation failed, or they are suspended.
+    /// The IDs of the sagas that need an operator: a compensation failed, they are suspended, or
+    /// they would have timed out or given up if they were not in doubt after a restore.
     pub stuck: Vec<String>,
     /// The number of sagas that have completed since the node started.
     pub completed: u64,

@@ -101,6 +101,7 @@ impl StandIn {
             migrate_result: known[0].migrate_result,
             decode: Box::new(move |_, _| Err(unused())),
             is_repeat: Box::new(move |_, _| Err(unused())),
+            canonical: Box::new(move |_| Err(unused())),
         });
         Self {
             definition,

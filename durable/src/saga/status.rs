@@ -34,6 +34,14 @@ pub struct ActiveSaga {
     /// The reason why the saga's node cannot resume it, if it is
     /// [suspended](super::SagaError::Suspended).
     pub suspended: Option<String>,
+    /// Whether a cluster that was lost in a restore may have got further with the saga. It then
+    /// neither times out nor gives up. See [`clear_doubt`](super::Sagas::clear_doubt).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_in_doubt: bool,
+    /// If the saga is in doubt, the idempotency key of each step that does not wait, by which its
+    /// receiver can tell what has happened.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub idempotency_keys: Vec<String>,
 }
 
 impl ActiveSaga {
@@ -101,4 +109,6 @@ pub enum HistoryEventKind {
     CompensationStarted,
     /// The saga finished with this outcome.
     Finished(SagaOutcome),
+    /// An operator [cleared the doubt](super::Sagas::clear_doubt) that a restore had caused.
+    DoubtCleared,
 }

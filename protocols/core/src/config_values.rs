@@ -69,4 +69,5 @@ values!(TwoPhaseConfig => TwoPhaseValues {
     resend_interval: Duration,
     prepare_timeout: Duration,
     max_in_flight: usize,
+    first_epoch: u64,
 });

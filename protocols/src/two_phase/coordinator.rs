@@ -28,7 +28,7 @@ use super::discovery::{
 };
 use super::recovery_supervisor::{Recover, RecoveryMsg, RecoverySupervisor};
 use crate::host::{Driver, DriverMsg, Host, Retry};
-use crate::journal::{Journal, JournalExt};
+use crate::journal::{Journal, JournalExt, cluster_id_of, token_floor};
 use crate::replicated_log::ReplicatedLog;
 
 /// The backoff range for retries after a lock conflict. A conflicting transaction typically takes
@@ -431,9 +431,14 @@ impl Recover for CoordinatorFactory {
         name: &EndpointName,
         jitter_seed: u64,
     ) -> Result<(EndpointName, Driver<CoordinatorHost>), Failure> {
-        let recovered = DecisionStore::open(&self.backend, name, self.new_journal_id).await?;
+        let first_epoch = self.config.values().first_epoch;
+        let recovered =
+            DecisionStore::open(&self.backend, name, self.new_journal_id, first_epoch).await?;
         let qualified_name = EndpointName::clone(&recovered.qualified_name);
-        let config = self.config.clone();
+
+        // Each restore of the coordinator's own records has raised its epoch.
+        let restored_at = token_floor(cluster_id_of(recovered.epoch));
+        let config = self.config.clone().first_epoch(restored_at);
         let machine = Machine::open(
             Duration::ZERO,
             qualified_name,

@@ -6,6 +6,9 @@
 //! log rejects records from earlier epochs. A transaction without a decision by then is aborted for
 //! good. The protocol is therefore the same whether decisions are stored in a journal or in a
 //! replicated log.
+//!
+//! A restore can lose decisions, so that holds only within one cluster ID, which is in the high
+//! bits of an epoch.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,7 +26,7 @@ use super::coordinator::{CoordinatorHost, CoordinatorMsg};
 use super::discovery::EndpointName;
 use crate::host::{Driver, DriverMsg, Retry};
 use crate::journal::{
-    CheckpointedLog, Journal, JournalError, WriteBatch, WriteCompleted, begin_epoch,
+    CheckpointedLog, Journal, JournalError, WriteBatch, WriteCompleted, begin_epoch, cluster_id_of,
 };
 use crate::replicated_log::{ProposeError, ReplicatedLog, StateMachine};
 
@@ -66,6 +69,8 @@ pub enum DecisionLogCommand {
     /// Records that the named participant has its data on the given node, unless it has a node
     /// already. The response is `None`.
     BindParticipant(EndpointName, String),
+    /// Makes new coordinators start above this epoch. The response is `None`.
+    RaiseFirstEpoch(u64),
 }
 
 /// A coordinator that has state in a [`DecisionLog`].
@@ -84,7 +89,10 @@ impl DecisionLog {
         let (name, _) = id.coordinator.rsplit_once('.')?;
         let state = self.coordinators.get(name)?;
         // Under presumed commit, an abort is recorded before voting and may still be withdrawn.
-        let is_final = |decision: &_| *decision == Decision::Commit || id.epoch < state.epoch;
+        // A restore can have lost that.
+        let has_ended = id.epoch < state.epoch;
+        let is_same_cluster = cluster_id_of(id.epoch) == cluster_id_of(state.epoch);
+        let is_final = |decision: &_| *decision == Decision::Commit || has_ended && is_same_cluster;
         state.log.decision(id).filter(is_final)
     }
 
@@ -144,6 +152,12 @@ impl StateMachine for DecisionLog {
             }
             DecisionLogCommand::BindParticipant(name, node) => {
                 self.participant_nodes.entry(name).or_insert(node);
+                None
+            }
+            // `raise_tokens` cannot do this, because stored logs would then replay with other
+            // epochs, and lose the records of the original ones.
+            DecisionLogCommand::RaiseFirstEpoch(epoch) => {
+                self.retired_epoch = self.retired_epoch.max(epoch);
                 None
             }
         }
@@ -212,10 +226,16 @@ impl DecisionStore {
         backend: &DecisionBackend,
         name: &str,
         new_journal_id: u64,
+        first_epoch: u64,
     ) -> Result<RecoveredCoordinator, Failure> {
         let journal = match backend {
             DecisionBackend::Journal(journal) => journal.clone(),
             DecisionBackend::Log(log) => {
+                if first_epoch > 0 {
+                    let raise = DecisionLogCommand::RaiseFirstEpoch(first_epoch);
+                    propose_with_retry(log, &raise).await?;
+                }
+
                 // This fences earlier epochs: a transaction that they have not committed by now can
                 // never commit.
                 let command = DecisionLogCommand::BeginEpoch(name.into(), new_journal_id);

@@ -226,9 +226,9 @@ impl<P: ResourceManager> Participant<P> {
 
     /// Forces `decision` on the [in-doubt](Self::in_doubt) transaction `id` (a heuristic decision).
     ///
-    /// This is for operators, when the coordinator has lost its journal and no other participant
-    /// knows the outcome. First find out what the other participants did: a decision that differs
-    /// from theirs breaks atomicity.
+    /// This is for operators, when the decision was lost with a journal or in a restore, and no
+    /// other participant knows the outcome. First find out what the other participants did: a
+    /// decision that differs from theirs breaks atomicity.
     ///
     /// If the transaction was committed but this participant has lost its record of it, this method
     /// marks it as finished.

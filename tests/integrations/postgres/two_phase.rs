@@ -1,19 +1,24 @@
 //! PostgreSQL databases as two-phase commit participants. Each test starts its own server.
 
+use std::io::Cursor;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use greenroom::cluster::Cluster;
+use greenroom::cluster::backup::{self, Store};
 use greenroom::postgres::Postgres;
 use greenroom::two_phase::{
-    Coordinator, ParticipantKey, PostgresResource, SqlOperation, TransactionError, TwoPhaseConfig,
-    run_conformance_suite,
+    Coordinator, Decision, ParticipantKey, PostgresResource, ResourceManager, SqlOperation,
+    TransactionError, TwoPhaseConfig, run_conformance_suite,
 };
 use greenroom::unstable::journal::{JournalStore, MemoryDisk, MemoryStorage};
 use greenroom::unstable::two_phase::{CoordinatorExt, ParticipantKeyExt};
 use greenroom::{ActorResult, Failure, System};
 use greenroom_support::postgres::Server;
+use greenroom_support::wait::eventually;
 use serde::{Deserialize, Serialize};
+use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio_postgres::{Client, NoTls};
 
@@ -321,4 +326,81 @@ async fn only_one_commits_of_two_transactions_that_check_the_row_that_the_other_
         let results = join_all(withdrawals).await;
         assert_eq!(results.iter().flatten().count(), 1, "{results:?}");
     }
+}
+
+#[test]
+#[ignore = "requires PostgreSQL"]
+fn restore_leaves_a_transaction_prepared_unless_another_database_has_its_outcome() {
+    let server = Server::start().expect("PostgreSQL is installed");
+    let dirs = [(); 2].map(|()| TempDir::new().unwrap());
+    let start = async |cluster_id: u8| {
+        let builder = Cluster::builder().node_name("n1").cluster_id(cluster_id);
+        let builder = builder.data_dir(dirs[usize::from(cluster_id)].path());
+        builder.start(&System::new("bank")).await.unwrap()
+    };
+    let open = async |cluster: &Cluster, key: &ParticipantKey<Adjust>| {
+        let resource = Arc::new(create_resource(&server, key.name()).await);
+        cluster.participant(key, resource).await.unwrap()
+    };
+
+    // South does not run, so the cluster is lost while both transactions are prepared at north.
+    let mut prepared = Runtime::new().unwrap().block_on(async {
+        let cluster = start(0).await;
+        let north = open(&cluster, &NORTH).await;
+        let coordinator = cluster.coordinator().await.unwrap();
+
+        let mut bytes = Vec::new();
+        cluster.backup(Store::Replicated, &mut bytes).await.unwrap();
+        let node = "n1".parse().unwrap();
+        let restored = backup::restore(Cursor::new(bytes), dirs[1].path(), &node, 1);
+        restored.await.unwrap();
+
+        for account in ["ann", "bob"] {
+            let coordinator = coordinator.clone();
+            tokio::spawn(async move {
+                let transfer = coordinator.begin().enlist(&NORTH, &adjust(account, 30));
+                transfer.enlist(&SOUTH, &adjust(account, 0)).commit().await
+            });
+        }
+
+        let are_prepared = async || north.in_doubt().await.unwrap().len() == 2;
+        eventually("north has voted twice", are_prepared).await;
+        north.in_doubt().await.unwrap()
+    });
+
+    Runtime::new().unwrap().block_on(async {
+        // This is the record that south would have if it had committed one of them.
+        let committed = prepared.remove(0).id;
+        create_resource(&server, "south")
+            .await
+            .recover("south")
+            .await
+            .unwrap();
+        let record = format!(
+            "INSERT INTO greenroom_transactions VALUES ('south', '{}', {}, {}, 0, 'committed')",
+            committed.coordinator, committed.epoch, committed.number
+        );
+        let database = connect(address(&server, "south")).await.unwrap();
+        database.batch_execute(&record).await.unwrap();
+
+        let cluster = start(1).await;
+        let north = open(&cluster, &NORTH).await;
+        open(&cluster, &SOUTH).await;
+
+        let database = connect(address(&server, "north")).await.unwrap();
+        let has_accounts = async |count| {
+            let rows = database.query("SELECT FROM accounts", &[]).await;
+            rows.unwrap().len() == count
+        };
+        eventually("south has answered", async || has_accounts(1).await).await;
+
+        // The replacement of the old coordinator starts after 10 s, and is asked too.
+        tokio::time::sleep(Duration::from_secs(12)).await;
+        let undecided = north.in_doubt().await.unwrap().remove(0).id;
+        assert_eq!(undecided, prepared[0].id);
+
+        let resolved = north.resolve_heuristically(undecided, Decision::Commit);
+        resolved.await.unwrap();
+        eventually("it is committed", async || has_accounts(2).await).await;
+    });
 }

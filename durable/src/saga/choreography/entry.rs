@@ -12,6 +12,7 @@ use super::participant::{Participant, ParticipantCommand, Saga};
 use super::runs::{Runs, RunsCommand};
 use crate::entity::context::EntityContext;
 use crate::entity::definition::{CommandTarget, DurableEntity, NoEvents, Output};
+use crate::saga::idempotency_keys::{TRACE_RETENTION, after_use};
 use crate::schedule::Schedule;
 
 /// A caller that waits for the outcome must be able to read it.
@@ -19,6 +20,9 @@ const MIN_RETENTION: Duration = Duration::from_secs(60);
 
 /// Keeps the time of the timer valid, also for a retention of `Duration::MAX`.
 const MAX_RETENTION: Duration = Duration::from_secs(1_000 * 365 * 24 * 60 * 60);
+
+/// The name of the timer that ends the retention, and then that of the trace.
+const EXPIRY: &str = "expiry";
 
 /// It needs no definition, so that all choreographies can share the type.
 pub(super) struct Entry;
@@ -32,6 +36,12 @@ pub(super) struct Start {
     /// The entity type of each step.
     pub(super) participants: Vec<String>,
     pub(super) retention: Duration,
+    /// See [`IdempotencyKey::cause`]. `None` in format 2.
+    #[serde(default)]
+    pub(super) cause: Option<[u64; 2]>,
+    /// In milliseconds since the Unix epoch. 0 in format 2.
+    #[serde(default)]
+    pub(super) started_at: u64,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -42,6 +52,13 @@ pub(super) enum EntryState {
     Finished {
         input: Bytes,
         outcome: SagaOutcome,
+        /// The number of the saga, if its keys follow from its ID, so that it leaves a trace.
+        #[serde(default)]
+        run: Option<u64>,
+    },
+    /// The retention has ended. The number of the saga gives the next one other keys.
+    Trace {
+        run: u64,
     },
 }
 
@@ -62,11 +79,16 @@ impl Entry {
         format!("{choreography}/{id}")
     }
 
-    fn start(start: Start, ctx: &mut EntityContext<Self>) -> Option<Bytes> {
+    fn start(mut start: Start, ctx: &mut EntityContext<Self>) -> Option<Bytes> {
         if let EntryState::Running(Start { input, .. }) | EntryState::Finished { input, .. } =
             ctx.state()
         {
             return Some(input.clone());
+        }
+
+        if let EntryState::Trace { run } = *ctx.state() {
+            start.cause = start.cause.map(|hash| after_use(hash, run));
+            ctx.cancel_timer(EXPIRY);
         }
 
         let entry = ctx.key().clone();
@@ -89,7 +111,11 @@ impl Entry {
                 id: start.id.clone(),
                 input: start.input.clone(),
                 fingerprint: start.fingerprint,
-                key: key.clone(),
+                key: IdempotencyKey {
+                    cause: start.cause,
+                    ..key.clone()
+                },
+                earliest: start.started_at,
             };
             ctx.send_to_type::<Participant>(entity_type, &participant)
                 .call_command::<()>(ParticipantCommand::Begin(saga));
@@ -109,12 +135,26 @@ impl Entry {
             .call_command::<()>(RunsCommand::Close { run });
 
         let retention = start.retention.clamp(MIN_RETENTION, MAX_RETENTION);
-        ctx.set_timer("expiry", Schedule::after(retention))
+        ctx.set_timer(EXPIRY, Schedule::after(retention))
             .call_command::<()>(EntryCommand::Expire);
 
-        let input = start.input;
-        *ctx.state_mut() = EntryState::Finished { input, outcome };
+        *ctx.state_mut() = EntryState::Finished {
+            input: start.input,
+            outcome,
+            run: start.cause.is_some().then_some(run),
+        };
         Ok(())
+    }
+
+    fn expire(ctx: &mut EntityContext<Self>) {
+        let EntryState::Finished { run: Some(run), .. } = *ctx.state() else {
+            ctx.delete();
+            return;
+        };
+
+        *ctx.state_mut() = EntryState::Trace { run };
+        ctx.set_timer(EXPIRY, Schedule::after(TRACE_RETENTION))
+            .call_command::<()>(EntryCommand::Expire);
     }
 }
 
@@ -153,7 +193,7 @@ impl DurableEntity for Entry {
             }
             EntryCommand::Numbered(key) => Self::begin_steps(&key, ctx),
             EntryCommand::Finished { run, outcome } => Self::finish(run, outcome, ctx)?,
-            EntryCommand::Expire => ctx.delete(),
+            EntryCommand::Expire => Self::expire(ctx),
         }
 
         Output::new(Self::REPLY_VERSION, &(), None)

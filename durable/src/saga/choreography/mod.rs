@@ -41,6 +41,7 @@ use crate::entity::definition::{CommandTarget, DurableEntity};
 use crate::error::CommandError;
 use crate::runtime::EntityRuntime;
 use crate::sagas::check_size;
+use crate::schedule::unix_millis;
 
 /// Leaves room for the name of the choreography in the key of an entity.
 const MAX_ID_LEN: usize = 512;
@@ -60,7 +61,11 @@ pub(crate) const STEP_TYPE_PREFIX: &str = "greenroom.steps.";
 /// A step is retried indefinitely, until it completes or any step is refused. So of the settings,
 /// only `attempt_timeout`, `retention` and the backoff apply, which jitter shortens by up to half.
 ///
-/// Its steps cannot store records, and a finished saga leaves nothing behind after its retention.
+/// Its steps cannot store records. After its retention, only the ID of a saga remains, for 400
+/// days, so that the next one with that ID gets other idempotency keys.
+///
+/// After a restore, a step that the lost cluster may have run is retried until its receiver
+/// completes it or confirms a refusal. `greenroom tasks cancel` lets any refusal count again.
 ///
 /// ```no_run
 /// # use greenroom::prelude::*;
@@ -265,6 +270,8 @@ impl Service {
                 fingerprint: definition.fingerprint,
                 participants: self.entity_types(definition).collect(),
                 retention: definition.config.retention,
+                cause: Some(definition.start_hash(&self.name, &id, &input)?),
+                started_at: unix_millis(runtime.sharding().wall_time()),
             });
             let entry = runtime.entities::<Entry>();
             let entry = entry.get(&Entry::key(&self.name, &id));
@@ -280,7 +287,9 @@ impl Service {
             loop {
                 let Update::State(state) = updates.next().await.map_err(unanswered)?;
                 match state {
-                    EntryState::Absent => return Err(SagaError::NotFound(id)),
+                    EntryState::Absent | EntryState::Trace { .. } => {
+                        return Err(SagaError::NotFound(id));
+                    }
                     EntryState::Running(_) => {}
                     EntryState::Finished { outcome, .. } => return Ok(outcome),
                 }

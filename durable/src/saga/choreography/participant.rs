@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use greenroom::Failure;
 use greenroom::codec::{self, CodecError};
+use greenroom_protocols::sharding::Sharding;
 use greenroom_protocols_core::saga::{IdempotencyKey, Progress, StepAction, StepKind, StepStatus};
 use greenroom_resilience::logging;
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,7 @@ use crate::entity::definition::{CommandTarget, DurableEntity, EncodedOutcome, No
 use crate::runtime::EntityRuntime;
 use crate::saga::input::AnyInput;
 use crate::saga::{AnyDefinition, SagaError, StepContext, StepWrites};
+use crate::schedule::unix_millis;
 
 /// The kinds of the tasks, which are also their names.
 const EXECUTE: &str = "execute";
@@ -29,6 +31,7 @@ const COMPENSATE: &str = "compensate";
 pub(super) struct Participant {
     service: Arc<Service>,
     step: Arc<str>,
+    sharding: Sharding,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -39,6 +42,10 @@ pub(super) struct Saga {
     pub(super) fingerprint: u32,
     /// It lacks the step.
     pub(super) key: IdempotencyKey,
+    /// The wall time of the start in milliseconds, or of the last cancellation of the step's task.
+    /// If that is before a restore, the lost cluster may have got further.
+    #[serde(default)]
+    pub(super) earliest: u64,
 }
 
 /// What a participant knows.
@@ -88,6 +95,7 @@ impl Participant {
         let participant = Self {
             service: Arc::clone(service),
             step: step.into(),
+            sharding: runtime.sharding().clone(),
         };
         let name = service.entity_type(step);
         let definitions = service
@@ -172,6 +180,14 @@ impl Participant {
         Ok(())
     }
 
+    /// Lets refusals count again after a restore, because the task has been cancelled.
+    fn clear_doubt(ctx: &mut EntityContext<Self>) {
+        let now = unix_millis(ctx.now());
+        if let Some(saga) = &mut ctx.state_mut().saga {
+            saga.earliest = now;
+        }
+    }
+
     fn report(&self, definition: &AnyDefinition, report: Report, ctx: &mut EntityContext<Self>) {
         for (step, entity_type) in self.service.entity_types(definition).enumerate() {
             if step != report.step {
@@ -207,7 +223,12 @@ impl Participant {
             return compensate().await;
         }
 
+        // A compensation would leave the later steps of a lost cluster in effect.
+        let may_be_lost = self.sharding.may_have_been_lost(saga.earliest);
         let result = match (handlers.execute)(context()?).await {
+            Err(refusal @ StepError::Refused(_)) if may_be_lost => {
+                Err(refusal.after_unknown_attempt())
+            }
             // An earlier attempt may have had an effect, which must be undone or looked up.
             Err(refusal @ StepError::Refused(_)) if task.may_be_repeat => match kind {
                 _ if task.attempt < MAX_UNCONFIRMED_REFUSALS => {
@@ -317,9 +338,10 @@ impl DurableEntity for Participant {
             ParticipantCommand::Ended(Some(outcome)) => {
                 match outcome {
                     TaskOutcome::Done(reached) => status = Some(reached),
-                    TaskOutcome::Refused(TaskError::Cancelled { .. }) => {}
+                    TaskOutcome::Refused(TaskError::Cancelled { .. }) => Self::clear_doubt(ctx),
                     TaskOutcome::Unknown(TaskError::Cancelled { .. }) => {
                         ctx.state_mut().is_in_doubt = true;
+                        Self::clear_doubt(ctx);
                     }
                     TaskOutcome::Refused(error) | TaskOutcome::Unknown(error) => {
                         return Err(error.into());

@@ -25,9 +25,11 @@ use tokio::time::{Instant, timeout};
 use tracing::Span;
 use tracing::field::Empty;
 
+use super::doubt::set_doubt;
 use super::host::{Resumable, SagaHost};
-use super::stored::{Entry, Failures, Outcome, Place, Start, aborted, waiting_step};
+use super::stored::{Entry, Failures, Outcome, Place, Start, StoredSaga, aborted, waiting_step};
 use super::wire::{Answer, Caller, SagaResult, Starter};
+use crate::handle::OwnedShard;
 use crate::saga::stand_in::StandIn;
 use crate::saga::step_context::attempt_timed_out;
 use crate::saga::{
@@ -35,7 +37,7 @@ use crate::saga::{
     StepError, StepWrites, WaitingStep,
 };
 use crate::schedule::millis;
-use crate::store::records::encode;
+use crate::store::records::{Position, encode};
 use crate::wire::{StartMessage, StepId, TARGET};
 
 /// The most bytes of an error that are kept.
@@ -130,6 +132,10 @@ pub(super) struct Active {
     /// The span that has started the saga, which is the parent of its steps.
     pub(super) started_by: Option<TraceParent>,
     pub(super) starter: Option<Box<Starter>>,
+    /// The expiry of the trace that an earlier saga has left, until the first commit removes it.
+    pub(super) obsolete_expiry: Option<Position>,
+    /// Whether a restore had put the saga in doubt when it was created or loaded.
+    pub(super) was_in_doubt: bool,
     /// The span of the last signal or intervention, to which later steps are linked.
     continued_by: Option<TraceParent>,
     /// The place after the last commit. A new saga counts as running.
@@ -204,6 +210,7 @@ impl Active {
             id,
             number,
             definition: Arc::clone(definition),
+            was_in_doubt: machine.is_in_doubt(),
             machine,
             input,
             started_at,
@@ -212,6 +219,7 @@ impl Active {
             cause: None,
             started_by: None,
             starter: None,
+            obsolete_expiry: None,
             continued_by: None,
             place: Place::Running(number),
             log_len: 0,
@@ -235,14 +243,16 @@ impl Active {
         })
     }
 
-    /// Restores a saga from its `log`, if need be as a suspended one. Fails if the log is unusable.
+    /// Restores a saga, if need be as a suspended one. Fails if its log is unusable.
     pub(super) fn restore(
         sagas: &SagaHost,
+        shard: &OwnedShard,
         stand_ins: &BTreeMap<u32, StandIn>,
         id: &Arc<str>,
-        log: &[Entry],
-        mut failures: BTreeMap<usize, Failures>,
+        stored: StoredSaga,
     ) -> Result<Box<Self>, String> {
+        let log = &stored.log;
+        let mut failures = stored.failures;
         let first = log
             .first()
             .and_then(|entry| Some((entry.time, entry.start.as_ref()?)));
@@ -271,6 +281,10 @@ impl Active {
         if start.deadline != definition.config.deadline {
             Arc::make_mut(&mut plan).set_deadline(start.deadline);
         }
+        if sagas.may_have_lost(start, started_at) {
+            set_doubt(&mut plan, shard);
+        }
+
         let retries = failures
             .iter()
             .filter_map(|(step, failures)| Some((*step, failures.retry?)));
@@ -355,9 +369,14 @@ impl Active {
         self.machine.handle(self.now, input);
     }
 
-    /// Returns the message that has started the saga, if an entity has sent it.
+    /// Returns the message that has started the saga, unless a client has started it in format 2.
     pub(super) fn start_message(&self) -> Option<&StartMessage> {
         self.starter.as_ref().map(|starter| &starter.message)
+    }
+
+    /// Returns the hash that identifies the saga in its idempotency keys, unless its number does.
+    pub(super) fn key_cause(&self) -> Option<[u64; 2]> {
+        self.start_message().map(|start| start.seed.hash)
     }
 
     /// Returns the earliest wall time at which any cluster can have started the saga.
@@ -372,7 +391,8 @@ impl Active {
         self.earliest_start().max(self.earliest_wakeup)
     }
 
-    /// Advances `earliest_wakeup` by a `record` that was written at `time`.
+    /// Advances `earliest_wakeup` by a `record` that was written at `time`. A signal does not,
+    /// because it may be the repeat of one that a lost cluster has accepted.
     fn note_wait(&mut self, record: &SagaLogRecord<Bytes>, time: u64) {
         let wakeup = match *record {
             SagaLogRecord::WaitStarted(step, until) => {
@@ -384,7 +404,6 @@ impl Active {
                 None
             }
             SagaLogRecord::WaitElapsed(step) => self.earliest_wait_ends.remove(&step),
-            SagaLogRecord::Signaled(..) => Some(time),
             _ => None,
         };
         self.earliest_wakeup = self.earliest_wakeup.max(wakeup.unwrap_or(0));
@@ -478,7 +497,7 @@ impl Active {
         let stored_name = definition.graph.name_of(step);
         let mut key = executor.idempotency_key(self.number, run, stored_name);
         key.completed_earlier = self.earlier_outputs.contains_key(name);
-        key.cause = self.start_message().map(|start| start.seed.hash);
+        key.cause = self.key_cause();
 
         let writes = StepWrites::default();
         let mut context = StepContext::new(
@@ -543,7 +562,12 @@ impl Active {
 
     /// Passes the result of an attempt to the machine. A commit has room for `max_size` bytes of
     /// it.
-    pub(super) fn on_attempted(&mut self, attempted: Attempted, max_size: usize, sagas: &SagaHost) {
+    pub(super) fn on_attempted(
+        &mut self,
+        mut attempted: Attempted,
+        max_size: usize,
+        sagas: &SagaHost,
+    ) {
         let step = attempted.step;
         let handler = attempted.handler;
         let phase = handler.phase();
@@ -564,6 +588,8 @@ impl Active {
         if !is_expected {
             return;
         }
+
+        self.doubt_refusal(step, &mut attempted.result);
 
         let error = attempted.result.as_ref().err();
         let retry_after = error.map_or(Duration::ZERO, StepError::requested_delay);
@@ -722,12 +748,18 @@ impl Active {
         waiting.collect()
     }
 
-    pub(super) fn status(&self) -> ActiveSaga {
+    /// Describes the saga, whose partition has the name `executor` in idempotency keys.
+    pub(super) fn status(&self, executor: &str) -> ActiveSaga {
+        let bare = ActiveSaga {
+            id: self.id.to_string(),
+            is_in_doubt: self.machine.is_in_doubt(),
+            idempotency_keys: self.keys_in_doubt(executor),
+            ..ActiveSaga::default()
+        };
         if let Some(suspension) = &self.suspension {
             return ActiveSaga {
-                id: self.id.to_string(),
                 suspended: Some(suspension.reason.clone()),
-                ..ActiveSaga::default()
+                ..bare
             };
         }
 
@@ -745,12 +777,11 @@ impl Active {
         });
 
         ActiveSaga {
-            id: self.id.to_string(),
             waiting: self.waiting_steps(),
             failing: failing.collect(),
             failed_compensations: stuck.map(|(name, _)| name.to_owned()).collect(),
             is_compensating: self.machine.is_compensating(),
-            suspended: None,
+            ..bare
         }
     }
 

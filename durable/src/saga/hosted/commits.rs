@@ -121,6 +121,10 @@ impl SagaPartition {
             commit.put(mark(), Vec::new());
         }
 
+        if let Some(expiry) = saga.obsolete_expiry.take() {
+            commit.delete(ShardKey::Queue(expiry).encode());
+        }
+
         match place {
             Place::Waiting(_) => {
                 let steps = encode(&saga.waiting_steps());
@@ -236,6 +240,7 @@ impl SagaPartition {
             commit.enqueue(context.expiry_position(at), encode(&expiry));
         }
 
+        self.leave_trace(commit, saga, until);
         commit.put(key, encode(&saga.outcome(history_until)));
         if saga.has_stored_errors {
             commit.delete(self.keys.failures(&saga.id));

@@ -13,11 +13,14 @@
 mod active;
 mod client;
 mod commits;
+mod doubt;
 mod host;
 mod partition;
+mod queries;
 mod requests;
 mod stored;
 mod suspended;
+mod traces;
 mod unfinished;
 mod wire;
 

@@ -21,6 +21,7 @@ use super::active::{Active, Attempted, Handler, Wakeup};
 use super::commits::{RESERVED_RUNS, Unwritten, is_misplaced};
 use super::host::{Gauges, SagaHost};
 use super::stored::{Head, Keys, Place, RUNNING, StoredSaga, scan_all};
+use super::traces::TracedStart;
 use super::wire::{Action, Answer, Caller, Order};
 use crate::handle::OwnedShard;
 use crate::saga::Executor;
@@ -42,7 +43,7 @@ const RUN_BITS: u32 = 10;
 pub(super) const MAX_SLEEP: Duration = Duration::from_secs(24 * 60 * 60);
 
 pub(super) enum Event {
-    Loaded(Arc<str>, Result<StoredSaga, Refusal>),
+    Loaded(Arc<str>, Result<Loaded, Refusal>),
     /// An attempt of the saga with this ID and number has ended.
     Attempted {
         id: Arc<str>,
@@ -58,6 +59,13 @@ pub(super) enum Event {
     LeaseLost,
     /// A query has been answered, or an attempt was cancelled.
     Ended,
+}
+
+/// What a load has read.
+pub(super) struct Loaded {
+    pub(super) stored: StoredSaga,
+    /// Set if the first request that waits for the load is a start that needs it.
+    pub(super) traced: Option<TracedStart>,
 }
 
 pub(super) enum Slot {
@@ -273,7 +281,7 @@ impl SagaPartition {
 
     fn on_event(&mut self, event: Event) -> Result<(), Refusal> {
         match event {
-            Event::Loaded(id, stored) => self.on_loaded(id, stored),
+            Event::Loaded(id, loaded) => self.on_loaded(id, loaded),
             Event::Attempted {
                 id,
                 number,
@@ -381,6 +389,8 @@ impl SagaPartition {
         }
 
         saga.advance(self.sagas.engine.wall_time());
+        self.report_doubt(&saga);
+
         while let Some(output) = saga.machine.poll_output() {
             match output {
                 Output::Persist(write, records) => self.persist(&mut saga, Some(write), records)?,
@@ -495,7 +505,7 @@ impl SagaPartition {
     fn on_stuck(&self, saga: &Active, step: usize) {
         let id = &*saga.id;
         let step = saga.definition.graph.name_of(step);
-        let failing = saga.status().failing;
+        let failing = saga.status(&self.head.executor).failing;
         let error = failing
             .iter()
             .find(|failed| failed.step == step)

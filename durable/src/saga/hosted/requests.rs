@@ -1,35 +1,28 @@
 //! How a [`SagaPartition`] loads sagas and answers requests.
 
-use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{OptionFuture, try_join};
 use greenroom::codec::CodecError;
 use greenroom_protocols::host::Retry;
 use greenroom_protocols_core::saga::{Input, Saga, SagaOutcome, SignalState};
 use tokio::time::Instant;
 
 use super::active::Active;
-use super::host::SagaHost;
-use super::partition::{Event, MAX_SLEEP, PendingLoad, SagaPartition, Slot};
-use super::stored::{Entry, Keys, Outcome, PAGE_LEN, Place, Start, StoredSaga, WAITING, history};
+use super::doubt::set_doubt;
+use super::partition::{Event, Loaded, MAX_SLEEP, PendingLoad, SagaPartition, Slot};
+use super::stored::{Entry, Outcome, PAGE_LEN, Place, Start, StoredSaga};
+use super::traces::{TracedStart, is_traced};
 use super::wire::{Action, Answer, Caller, Denial, SagaRequest, Starter};
-use crate::handle::OwnedShard;
-use crate::saga::stand_in::StandIn;
 use crate::saga::{ActiveSaga, AnyDefinition, SagaInput, SagaState};
 use crate::sagas::{PARTITIONS, key_of};
-use crate::store::records::{decode, last_number};
 use crate::wire::{Refusal, Response};
 use crate::workers::waiting::RETRY_DELAYS;
-
-/// The size at which a page of records ends, which is well below the limit of a remote message.
-const PAGE_SIZE: usize = 1 << 20;
-
-/// The most inputs that a list of waiting sagas has in memory at once.
-const INPUTS_PER_READ: usize = 64;
 
 /// The least time between two searches for callers that have given up.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -106,6 +99,8 @@ impl SagaPartition {
             pending.waiting[..],
             [(Action::Start(_) | Action::Run(_), _)]
         );
+        let first = pending.waiting.first();
+        let start = first.and_then(|(action, caller)| self.hash_start(&id, action, caller));
         self.slots.insert(Arc::clone(&id), Slot::Loading(pending));
 
         let shard = self.shard.clone();
@@ -114,35 +109,39 @@ impl SagaPartition {
             let is_transient =
                 |refusal: &Refusal| is_running && matches!(refusal, Refusal::Unavailable(_));
             let load = || async {
-                if is_likely_new && !keys.exists(&shard, &id).await? {
-                    Ok(StoredSaga::default())
-                } else {
-                    keys.load(&shard, &id).await
-                }
+                let stored = async {
+                    if is_likely_new && !keys.exists(&shard, &id).await? {
+                        Ok(StoredSaga::default())
+                    } else {
+                        keys.load(&shard, &id).await
+                    }
+                };
+                let traced = start.as_ref().map(|start| start.read_trace(keys, &shard));
+                let traced = OptionFuture::from(traced).map(Option::transpose);
+
+                // Together, so that the reads share one round trip.
+                let (stored, traced) = try_join(stored, traced).await?;
+                Ok(Loaded { stored, traced })
             };
 
             let retry = Retry::new(RETRY_DELAYS, &shard.engine.node.system);
-            let stored = retry.run(load, is_transient).await;
-            Event::Loaded(id, stored)
+            let loaded = retry.run(load, is_transient).await;
+            Event::Loaded(id, loaded)
         }));
     }
 
     pub(super) fn on_loaded(
         &mut self,
         id: Arc<str>,
-        stored: Result<StoredSaga, Refusal>,
+        loaded: Result<Loaded, Refusal>,
     ) -> Result<(), Refusal> {
         let Some(Slot::Loading(pending)) = self.slots.remove(&id) else {
             return Ok(());
         };
         let is_running = pending.is_running;
 
-        let StoredSaga {
-            outcome,
-            log,
-            failures,
-        } = match stored {
-            Ok(stored) => stored,
+        let Loaded { stored, traced } = match loaded {
+            Ok(loaded) => loaded,
             Err(Refusal::Failed(reason)) => {
                 self.on_unusable(id, reason, pending);
                 return Ok(());
@@ -155,18 +154,19 @@ impl SagaPartition {
             }
         };
 
-        if let Some(outcome) = outcome {
+        if let Some(outcome) = &stored.outcome {
             for (action, reply) in pending.waiting {
-                let answer = self.serve_finished(&outcome, &log, action, &reply);
+                let answer = self.serve_finished(outcome, &stored.log, action, &reply);
                 reply.send(Ok(answer));
             }
             return Ok(());
         }
-        if log.is_empty() && !is_running {
-            return self.start(&id, pending.waiting);
+        if stored.log.is_empty() && !is_running {
+            return self.start(&id, pending.waiting, traced.as_ref());
         }
 
-        let mut saga = match Active::restore(&self.sagas, &self.stand_ins, &id, &log, failures) {
+        let restored = Active::restore(&self.sagas, &self.shard, &self.stand_ins, &id, stored);
+        let mut saga = match restored {
             Ok(saga) => saga,
             Err(reason) => {
                 self.on_unusable(id, reason, pending);
@@ -266,9 +266,15 @@ impl SagaPartition {
     }
 
     /// Serves the requests for a saga that does not exist, unless one of them starts it.
-    fn start(&mut self, id: &Arc<str>, waiting: Vec<(Action, Caller)>) -> Result<(), Refusal> {
+    fn start(
+        &mut self,
+        id: &Arc<str>,
+        waiting: Vec<(Action, Caller)>,
+        traced: Option<&TracedStart>,
+    ) -> Result<(), Refusal> {
         let mut saga = None::<Box<Active>>;
-        for (action, reply) in waiting {
+        let mut waiting = waiting.into_iter();
+        while let Some((action, reply)) = waiting.next() {
             let record = match (&mut saga, &action) {
                 (Some(saga), _) => {
                     self.serve_active(saga, action, reply);
@@ -285,9 +291,25 @@ impl SagaPartition {
                 }
             };
 
+            let needs_trace = is_traced(reply.starter.as_deref());
+            let traced = traced.filter(|traced| needs_trace && traced.has_input(&record));
+            if needs_trace && traced.is_none() {
+                let definition = &self.sagas.definitions[0];
+                if let Err(error) = definition.start_hash(&self.sagas.name, id, &record) {
+                    reply.send(Ok(Denial::Input(error).into()));
+                    continue;
+                }
+
+                // The request has joined the load of another one, which has not read its trace.
+                let mut pending = PendingLoad::for_request(action, reply);
+                pending.waiting.extend(waiting);
+                self.load(Arc::clone(id), pending);
+                return Ok(());
+            }
+
             match self.decode_input(id, &record) {
                 Ok(_) if !self.can_start(&reply) => reply.send(Ok(self.overloaded())),
-                Ok(input) => match self.create(id, input, &reply) {
+                Ok(input) => match self.create(id, input, &reply, traced) {
                     Ok(new) => on_started(saga.insert(new), &action, reply),
                     Err(error) => reply.send(Ok(Denial::Input(error).into())),
                 },
@@ -306,12 +328,30 @@ impl SagaPartition {
         id: &Arc<str>,
         input: SagaInput,
         caller: &Caller,
+        traced: Option<&TracedStart>,
     ) -> Result<Box<Active>, CodecError> {
         let definition = &self.sagas.definitions[0];
-        let machine = Saga::open(Duration::ZERO, definition.plan_for(&input)?, []);
+        let mut plan = definition.plan_for(&input)?;
         let number = self.executor.start_run();
         let started_at = self.sagas.engine.wall_time();
 
+        let mut start = Start {
+            fingerprint: definition.fingerprint,
+            input: input.record.clone(),
+            number,
+            deadline: definition.config.deadline,
+            starter: caller.starter.clone(),
+        };
+        if let Some(traced) = traced {
+            let starter = start.starter.take();
+            let starter = starter.unwrap_or_else(|| self.client_starter(id, started_at));
+            start.starter = Some(traced.derive_keys(starter));
+        }
+        if self.sagas.may_have_lost(&start, started_at) {
+            set_doubt(&mut plan, &self.shard);
+        }
+
+        let machine = Saga::open(Duration::ZERO, plan, []);
         let mut saga = Active::new(
             Arc::clone(id),
             definition,
@@ -321,15 +361,10 @@ impl SagaPartition {
             Duration::ZERO,
             machine,
         );
-        saga.start = Some(Start {
-            fingerprint: definition.fingerprint,
-            input: saga.input.record.clone(),
-            number,
-            deadline: definition.config.deadline,
-            starter: caller.starter.clone(),
-        });
         saga.cause = caller.cause;
-        saga.starter.clone_from(&caller.starter);
+        saga.obsolete_expiry = traced.and_then(TracedStart::obsolete_expiry);
+        saga.starter.clone_from(&start.starter);
+        saga.start = Some(start);
         Ok(saga)
     }
 
@@ -385,7 +420,7 @@ impl SagaPartition {
             }
             Action::Status => state(match outcome {
                 Some(outcome) => SagaState::Finished(outcome),
-                None => SagaState::Active(saga.status()),
+                None => SagaState::Active(saga.status(&self.head.executor)),
             }),
             Action::Signal(name, value) => serve_signal(saga, &name, value, &reply),
             // The timer is delivered again until its effect is durable.
@@ -400,6 +435,7 @@ impl SagaPartition {
                 self.gauges().stuck.lock().remove(&saga.id);
                 control(saga, Input::Resume, &reply)
             }
+            Action::ClearDoubt => control(saga, Input::ClearDoubt, &reply),
             Action::ForceFinish(outcome) => control(saga, Input::ForceFinish(outcome), &reply),
             _ => Answer::Nothing,
         };
@@ -414,7 +450,7 @@ impl SagaPartition {
                 self.watch(&saga.id, reply);
                 return;
             }
-            Action::Status => state(SagaState::Active(saga.status())),
+            Action::Status => state(SagaState::Active(saga.status(&self.head.executor))),
             Action::Settled => Answer::Done,
             Action::Start(input) | Action::Run(input) => {
                 let checked =
@@ -513,7 +549,7 @@ impl SagaPartition {
                 Slot::Active(saga) => {
                     // It has finished, or only waits, once that is durable.
                     let is_listed = matches!(saga.place, Place::Running(_)) || saga.unwritten > 0;
-                    is_listed.then(|| saga.status())
+                    is_listed.then(|| saga.status(&self.head.executor))
                 }
                 Slot::Loading(pending) => pending.is_running.then(|| bare_status(id, None)),
                 Slot::Suspended(reason) => Some(bare_status(id, Some(reason))),
@@ -521,114 +557,13 @@ impl SagaPartition {
 
         Answer::Sagas(sagas.take(PAGE_LEN).collect())
     }
-
-    /// Answers a request from the store, without regard to the sagas in memory.
-    fn query(&self, id: String, action: Action, reply: Caller) {
-        let sagas = Arc::clone(&self.sagas);
-        let keys = self.keys;
-        let shard = self.shard.clone();
-        let stand_ins = Arc::clone(&self.stand_ins);
-
-        let query = async move {
-            match action {
-                Action::Waiting(limit) => {
-                    let listed = list_waiting(&sagas, keys, &shard, &id, limit).await;
-                    listed.map(Answer::Sagas)
-                }
-                Action::Records(keyspace, first) => {
-                    read_records(keys, &shard, keyspace, first).await
-                }
-                _ => read_history(&sagas, &stand_ins, keys, &shard, &id).await,
-            }
-        };
-        self.events.push(Box::pin(async move {
-            reply.send(query.await);
-            Event::Ended
-        }));
-    }
-}
-
-/// Returns a page of the records of steps in `keyspace`, from the index `first` on.
-async fn read_records(
-    keys: Keys,
-    shard: &OwnedShard,
-    keyspace: u8,
-    first: u64,
-) -> Result<Answer, Refusal> {
-    let range = keys.records_from(keyspace, first);
-    let page = shard.scan(range, PAGE_LEN).await?;
-
-    let mut records = Vec::new();
-    let mut size = 0;
-    for (key, value) in page.records {
-        if size >= PAGE_SIZE {
-            break;
-        }
-        size += key.len() + value.len();
-        records.push((last_number(&key)?, value.into()));
-    }
-    Ok(Answer::Records(records))
-}
-
-/// Returns the history of the saga `id`, unless a part of it may have expired.
-async fn read_history(
-    sagas: &SagaHost,
-    stand_ins: &BTreeMap<u32, StandIn>,
-    keys: Keys,
-    shard: &OwnedShard,
-    id: &str,
-) -> Result<Answer, Refusal> {
-    let StoredSaga { outcome, log, .. } = keys.load(shard, id).await?;
-    let has_expired =
-        outcome.is_some_and(|outcome| sagas.engine.wall_time() >= outcome.history_until);
-    if has_expired {
-        return Ok(Answer::Nothing);
-    }
-
-    let start = log.first().and_then(|entry| entry.start.as_ref());
-    let Some(stand_in) = start.and_then(|start| stand_ins.get(&start.fingerprint)) else {
-        return Ok(Answer::Nothing);
-    };
-    Ok(Answer::History(history(&stand_in.definition.graph, &log)))
-}
-
-/// Returns up to `limit` waiting sagas whose IDs follow `after`.
-async fn list_waiting(
-    sagas: &SagaHost,
-    keys: Keys,
-    shard: &OwnedShard,
-    after: &str,
-    limit: usize,
-) -> Result<Vec<ActiveSaga>, Refusal> {
-    let range = keys.listed_after(WAITING, after);
-    let page = shard.scan(range, limit.clamp(1, PAGE_LEN)).await?;
-
-    let mut listed = Vec::new();
-    for records in page.records.chunks(INPUTS_PER_READ) {
-        let read_start = |(key, _): &(Vec<u8>, _)| shard.get(keys.entry(&Keys::listed(key), 0));
-        let reads: Vec<_> = records.iter().map(read_start).collect();
-
-        for ((key, value), read) in records.iter().zip(reads) {
-            let id = Keys::listed(key);
-            let first = read.await?;
-            let suspended = first.and_then(|record| match decode::<Entry>(&record) {
-                Ok(entry) => sagas.prepare(&id, &entry.start?, None).err(),
-                Err(error) => Some(error.to_string()),
-            });
-            listed.push(ActiveSaga {
-                waiting: decode(value)?,
-                ..bare_status(&id, suspended.as_deref())
-            });
-        }
-    }
-    Ok(listed)
 }
 
 fn state(state: SagaState) -> Answer {
     Answer::State(Box::new(state))
 }
 
-fn bare_status(id: &str, suspended: Option<&str>) -> ActiveSaga {
+pub(super) fn bare_status(id: &str, suspended: Option<&str>) -> ActiveSaga {
     ActiveSaga {
         id: id.to_owned(),
         suspended: suspended.map(str::to_owned),

@@ -10,6 +10,7 @@
 //! | `SAGA`, ID, `FAILURES` | the [`Failures`] by step |
 //! | `RECORDS`, keyspace, index | the record of a step |
 //! | `STEPS`, fingerprint | the [`StoredSteps`](crate::saga::stand_in::StoredSteps) |
+//! | `TRACES`, half of a start hash | the [trace](super::traces) of an ID and an input |
 //!
 //! A takeover reads only the sagas in `RUNNING`, and one scan loads a saga. An unfinished saga also
 //! has a mark, for which entities keep the outcomes of its steps.
@@ -36,6 +37,7 @@ pub(super) const WAITING: u8 = 2;
 const SAGA: u8 = 3;
 const RECORDS: u8 = 4;
 const STEPS: u8 = 5;
+const TRACES: u8 = 6;
 
 const OUTCOME: u8 = 0;
 const LOG: u8 = 1;
@@ -154,6 +156,11 @@ impl Keys {
             &fingerprint.to_be_bytes(),
         ]
         .concat()
+    }
+
+    /// Returns the key of the trace for a start hash, or for any cause that follows from it.
+    pub(super) fn trace(self, [high, _]: [u64; 2]) -> Vec<u8> {
+        [&[SAGAS, self.partition, TRACES][..], &high.to_be_bytes()].concat()
     }
 
     /// Returns the key of the saga `id` in the index `RUNNING` or `WAITING`.
@@ -305,6 +312,7 @@ pub(super) fn history(graph: &StepGraph, log: &[Entry]) -> Vec<HistoryEvent> {
                 }
                 SagaLogRecord::CompensationStarted => Kind::CompensationStarted,
                 SagaLogRecord::Finished(outcome) => Kind::Finished(outcome),
+                SagaLogRecord::DoubtCleared(_) => Kind::DoubtCleared,
             },
         }));
     }

@@ -56,7 +56,8 @@ impl SagaPartition {
             Action::Wake(timer) if saga.place != Place::Waiting(timer) => {}
             Action::Wake(_) if self.has_room_for_suspended() => self.store(saga, None)?,
             action => {
-                let reason = saga.status().suspended.unwrap_or_default();
+                let reason = saga.status(&self.head.executor).suspended;
+                let reason = reason.unwrap_or_default();
                 answer = deny_suspended(&saga.id, &reason, &action);
             }
         }

@@ -54,7 +54,7 @@ pub(super) struct Caller {
     pub(super) starter: Option<Box<Starter>>,
 }
 
-/// The entity that has started a saga.
+/// The entity or the inbox that has started a saga. For a client, the sender is the saga itself.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Starter {
     pub(super) message: StartMessage,
@@ -120,6 +120,7 @@ pub(crate) enum Action {
     Waiting(usize),
     /// Reads the records of steps in a keyspace, from an index on.
     Records(u8, u64),
+    ClearDoubt,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -92,6 +92,13 @@ fn only_one_small_record_remains_of_a_deleted_entity() {
 
         let is_new = |key: &Vec<u8>| !rounds[0].contains_key(key);
         let added = rounds[1].iter().filter(|(key, _)| is_new(key));
+
+        // Each saga leaves the trace of its ID, and the expiry of that.
+        let is_of_saga = |key: &[u8]| key.windows(6).any(|bytes| bytes == b"orders");
+        let (traces, added): (Vec<_>, Vec<_>) = added.partition(|(key, _)| is_of_saga(key));
+        assert_eq!(traces.len(), 2 * CARTS_PER_ROUND);
+
+        let added = added.into_iter();
         let sizes: Vec<_> = added.map(|(key, value)| key.len() + value.len()).collect();
         let max_size = "carts".len() + "cart-1-00".len() + 20;
         assert_eq!(sizes.len(), CARTS_PER_ROUND);

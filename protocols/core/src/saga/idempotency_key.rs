@@ -29,8 +29,9 @@ pub struct IdempotencyKey {
     /// Ascending ranges, each from its first number up to but excluding its second, that contain
     /// all runs below `watermark` that have not ended.
     pub open_below_watermark: Vec<(u64, u64)>,
-    /// A hash of what has caused the saga, if an entity has started it. It identifies the saga in
-    /// the `Display` form, because it stays the same if a restore makes the entity start it again.
+    /// A hash of the saga's name, ID and input, or of its cause if an entity has started it. It
+    /// identifies the saga in the `Display` form, because it stays the same if the saga is started
+    /// again after a restore. `None` only if a release with format 1 or 2 has started the saga.
     #[serde(default)]
     pub cause: Option<[u64; 2]>,
 }

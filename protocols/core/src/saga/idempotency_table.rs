@@ -16,6 +16,9 @@ use super::idempotency_key::IdempotencyKey;
 /// but must get the step's result from the saga, with `StepContext::output_of`. While very many
 /// sagas of a partition retry, the table keeps the entries of some that have finished in between.
 ///
+/// For the same reason, it does not recognize a saga that a restore has lost and that is started
+/// again. A receiver that is not restored with the cluster must store the text of each key instead.
+///
 /// ```
 /// use greenroom_protocols_core::saga::{IdempotencyKey, IdempotencyTable};
 ///

@@ -19,6 +19,9 @@ const MAX_WRITE_DELAY: Duration = Duration::from_millis(100);
 /// The delay before a retry, unless the driver [replaces](Input::DelayRetry) it.
 const DEFAULT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
+/// The least time, in seconds, by which a timeout of a saga in doubt is postponed.
+const MIN_POSTPONEMENT_SECS: u64 = 64;
+
 /// An input to [`Saga`]. Steps are identified by their index in the
 /// [`StepGraph`](super::StepGraph).
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -45,6 +48,8 @@ pub enum Input<R> {
     Resume,
     /// Finishes the saga with this outcome, without running any more steps or compensations.
     ForceFinish(SagaOutcome),
+    /// Lets the timeouts and limits of a saga [in doubt](Saga::is_in_doubt) apply again.
+    ClearDoubt,
 }
 
 /// What has become of the signal of a step.
@@ -109,6 +114,8 @@ pub struct Saga<R> {
     /// Whether compensation has started. This is irreversible.
     is_compensating: bool,
     outcome: Option<SagaOutcome>,
+    /// That of the plan, for as long as the saga is [in doubt](Self::is_in_doubt).
+    doubt: Option<u8>,
     /// The stored retries, until their steps would have their first attempt.
     retries: BTreeMap<usize, StepRetry>,
     timers: Timers<Timer>,
@@ -137,6 +144,7 @@ impl<R: Clone> Saga<R> {
     ) -> Self {
         let mut saga = Self {
             steps: plan.graph.steps().map(|_| StepState::Pending).collect(),
+            doubt: plan.doubt,
             plan,
             signals: BTreeMap::new(),
             abort_requested: false,
@@ -161,7 +169,7 @@ impl<R: Clone> Saga<R> {
     /// Continues an unfinished saga from the state that its records describe.
     fn start(&mut self, now: Duration) {
         let is_late = self.plan.deadline.is_some_and(|deadline| deadline <= now);
-        if is_late && self.steps.iter().any(StepState::is_unsettled) {
+        if is_late && !self.is_in_doubt() && self.steps.iter().any(StepState::is_unsettled) {
             self.request_abort(AbortCause::Deadline);
         }
 
@@ -204,15 +212,22 @@ impl<R: Clone> Saga<R> {
                 self.signals.insert(step, None);
                 (step, StepState::Elapsed)
             }
-            SagaLogRecord::AbortRequested(_) => {
+            SagaLogRecord::DoubtCleared(cluster_id) => {
+                self.doubt.take_if(|doubt| *doubt == cluster_id);
+                return;
+            }
+            SagaLogRecord::AbortRequested(cause) => {
+                self.doubt.take_if(|_| cause == AbortCause::Cancelled);
                 self.abort_requested = true;
                 return;
             }
             SagaLogRecord::CompensationStarted => {
+                self.doubt = None;
                 self.is_compensating = true;
                 return;
             }
             SagaLogRecord::Finished(outcome) => {
+                self.doubt = None;
                 self.timers = Timers::new();
                 self.outcome = Some(outcome);
                 return;
@@ -295,6 +310,71 @@ impl<R: Clone> Saga<R> {
     #[must_use]
     pub const fn is_compensating(&self) -> bool {
         self.is_compensating
+    }
+
+    /// Returns whether a cluster that was lost in a restore may have got further with the saga.
+    ///
+    /// Such a saga only goes forward, because it would not know which later steps a compensation
+    /// leaves in effect. Its waits for signals and its deadline do not expire, and its steps have
+    /// no limit of attempts. Only a refusal or a cancellation makes it compensate.
+    #[must_use]
+    pub const fn is_in_doubt(&self) -> bool {
+        self.doubt.is_some()
+    }
+
+    /// Returns whether only its [doubt](Self::is_in_doubt) keeps the saga from timing out or from
+    /// giving up a step, so that it needs an operator.
+    #[must_use]
+    pub fn is_held(&self, now: Duration) -> bool {
+        if !self.is_in_doubt() {
+            return false;
+        }
+
+        let is_overdue = self.timeouts().any(|(_, at)| at <= now);
+        let is_exhausted = self.steps.iter().enumerate().any(|(step, state)| {
+            let limit = self.plan.limits(step).max_attempts;
+            let has_limit = self.kind(step) != StepKind::Retriable;
+            has_limit && matches!(*state, StepState::Executing(attempts) if attempts > limit)
+        });
+        is_overdue || is_exhausted
+    }
+
+    /// Returns the timers that a doubt postpones, each with its original time.
+    fn timeouts(&self) -> impl Iterator<Item = (Timer, Duration)> {
+        let steps = self.steps.iter().enumerate();
+        let waits = steps.filter_map(|(step, state)| match *state {
+            StepState::Waiting(until) if self.kind(step) != StepKind::Sleep => {
+                Some((Timer::Wait(step), until))
+            }
+            _ => None,
+        });
+
+        let deadline = self.plan.deadline.filter(|_| !self.is_irreversible());
+        waits.chain(deadline.map(|deadline| (Timer::Deadline, deadline)))
+    }
+
+    /// Moves the expired timeouts of a saga in doubt into the future. They stay set, so that the
+    /// driver opens and reports the saga now and then. The intervals double, because each wakeup
+    /// adds to its log, and they do not depend on when it was opened.
+    fn postpone_timeouts(&mut self, now: Duration) {
+        let expired: Vec<_> = self.timeouts().filter(|(_, at)| *at <= now).collect();
+        for (timer, at) in expired {
+            let overdue = now.saturating_sub(at).as_secs();
+            let delay = (overdue + 1).max(MIN_POSTPONEMENT_SECS).next_power_of_two();
+            self.timers.set(timer, at + Duration::from_secs(delay));
+        }
+    }
+
+    fn clear_doubt(&mut self) {
+        let Some(cluster_id) = self.doubt else {
+            return;
+        };
+        self.record(SagaLogRecord::DoubtCleared(cluster_id));
+
+        let timeouts: Vec<_> = self.timeouts().collect();
+        for (timer, at) in timeouts {
+            self.timers.set(timer, at);
+        }
     }
 
     /// Returns whether the saga can no longer be compensated: its pivot has completed, or a
@@ -525,7 +605,7 @@ impl<R: Clone> Saga<R> {
             _ => return,
         };
 
-        let is_exhausted = attempts >= self.plan.limits(step).max_attempts;
+        let is_exhausted = attempts >= self.plan.limits(step).max_attempts && !self.is_in_doubt();
         match (outcome, self.kind(step)) {
             (StepOutcome::Completed(result), _) => {
                 let record = SagaLogRecord::StepCompleted(step, result);
@@ -612,7 +692,13 @@ impl<R: Clone> Machine for Saga<R> {
             }
             Input::DelayRetry { step, delay } => self.delay_retry(now, step, delay),
             Input::Persisted(seq) => self.outputs.handle_persisted(seq),
-            Input::Cancel => self.abort(now, AbortCause::Cancelled),
+            Input::Cancel => {
+                // An earlier cause keeps the cancellation itself out of the log.
+                if self.abort_requested {
+                    self.clear_doubt();
+                }
+                self.abort(now, AbortCause::Cancelled);
+            }
             Input::Signal(step, value) => {
                 if matches!(self.signal(step), SignalState::Open) {
                     self.record(SagaLogRecord::Signaled(step, value));
@@ -621,11 +707,20 @@ impl<R: Clone> Machine for Saga<R> {
             }
             Input::Resume => self.resume(),
             Input::ForceFinish(outcome) => self.force_finish(outcome),
+            Input::ClearDoubt => self.clear_doubt(),
         }
     }
 
     fn handle_timeout(&mut self, now: Duration) {
-        while let Some(timer) = self.timers.pop_expired(now) {
+        loop {
+            // In each round, because the end of a sleep can start a wait that takes no time.
+            if self.is_in_doubt() {
+                self.postpone_timeouts(now);
+            }
+            let Some(timer) = self.timers.pop_expired(now) else {
+                return;
+            };
+
             // After a pause, an earlier timer must not start an attempt beyond the deadline.
             let is_late = self
                 .timers

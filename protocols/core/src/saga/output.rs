@@ -26,6 +26,9 @@ pub enum SagaLogRecord<R> {
     Signaled(usize, R),
     /// The step's time has passed without a signal.
     WaitElapsed(usize),
+    /// The saga is no longer [in doubt](super::Saga::is_in_doubt) in the cluster with this ID. The
+    /// next restore puts it in doubt again.
+    DoubtCleared(u8),
 }
 
 /// The reason why a saga compensates.

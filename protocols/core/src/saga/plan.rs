@@ -30,6 +30,8 @@ impl Default for StepLimits {
 pub struct SagaPlan {
     pub(super) graph: Arc<StepGraph>,
     pub(super) deadline: Option<Duration>,
+    /// The ID of the restored cluster in which the saga is in doubt.
+    pub(super) doubt: Option<u8>,
     /// The limits of each step, and for how long it waits.
     steps: Vec<(StepLimits, Duration)>,
 }
@@ -44,6 +46,7 @@ impl SagaPlan {
         Self {
             steps: steps.collect(),
             deadline: None,
+            doubt: None,
             graph,
         }
     }
@@ -51,6 +54,12 @@ impl SagaPlan {
     /// Sets the time from the start at which the saga is compensated, unless it is irreversible.
     pub const fn set_deadline(&mut self, deadline: Option<Duration>) {
         self.deadline = deadline;
+    }
+
+    /// Puts the saga [in doubt](super::Saga::is_in_doubt), unless its log says that an operator has
+    /// cleared that in the restored cluster with the ID `cluster_id`.
+    pub const fn set_doubt(&mut self, cluster_id: u8) {
+        self.doubt = Some(cluster_id);
     }
 
     /// Sets for how long `step` sleeps, or waits for its signal.

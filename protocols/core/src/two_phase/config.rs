@@ -17,6 +17,7 @@ pub struct TwoPhaseConfig {
     pub(crate) presumption: Presumption,
     pub(crate) max_in_flight: usize,
     pub(crate) max_coordinators: usize,
+    pub(crate) first_epoch: u64,
 }
 
 impl Default for TwoPhaseConfig {
@@ -27,6 +28,7 @@ impl Default for TwoPhaseConfig {
             presumption: Presumption::Abort,
             max_in_flight: 5_000,
             max_coordinators: 100_000,
+            first_epoch: 0,
         }
     }
 }
@@ -71,6 +73,19 @@ impl TwoPhaseConfig {
     pub const fn max_coordinators(mut self, count: usize) -> Self {
         self.max_coordinators = count;
         self
+    }
+
+    /// Sets the lowest epoch of the coordinators since the last restore. The decision of an earlier
+    /// transaction may be lost, so the absence of a record says nothing about it. Default: 0.
+    #[doc(hidden)]
+    pub const fn first_epoch(mut self, epoch: u64) -> Self {
+        self.first_epoch = epoch;
+        self
+    }
+
+    /// Returns whether a transaction of `epoch` has begun before the last restore.
+    pub(super) const fn is_before_restore(&self, epoch: u64) -> bool {
+        epoch < self.first_epoch
     }
 
     /// Returns the resend delay after `attempts` attempts. The first one has no jitter, because a

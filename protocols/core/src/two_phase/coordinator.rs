@@ -128,6 +128,12 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         };
 
         for (id, (decision, to_notify)) in log.0 {
+            // An abort is logged before voting, so the restore may have lost the commit after it.
+            if decision == Decision::Abort && coordinator.config.is_before_restore(id.epoch) {
+                coordinator.persist(CoordinatorRecord::End(id), None);
+                continue;
+            }
+
             let transaction = Transaction {
                 client: None,
                 participants: to_notify.clone(),
@@ -475,16 +481,17 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
     }
 
     /// Answers an in-doubt participant with the decision, or with the presumed one if the
-    /// transaction is unknown.
+    /// transaction is unknown and no restore can have lost its decision.
     fn handle_inquiry(&mut self, from: &N, id: TransactionId<N>, presumption: Presumption) {
         let is_own = id.coordinator == self.local_id && id.epoch <= self.epoch;
+        let may_be_lost = self.config.is_before_restore(id.epoch);
         let decision = match self
             .transactions
             .get(&id)
             .map(|transaction| transaction.phase)
         {
             Some(Phase::Notifying(decision)) => decision,
-            None if is_own => presumption.decision(),
+            None if is_own && !may_be_lost => presumption.decision(),
             _ => return,
         };
 

@@ -443,7 +443,9 @@ impl<N: Ord + Clone, W> Participant<N, W> {
 
         let is_stale = history.is_some_and(|seen| seen.is_stale(id.epoch, id.number));
         let is_full = self.branches.len() >= self.config.max_in_flight;
-        if is_stale || is_full {
+        // This participant may have been restored too, and so have lost its vote and its commit.
+        let may_be_lost = from != id.coordinator && self.config.is_before_restore(id.epoch);
+        if is_stale || is_full || may_be_lost {
             return;
         }
 

@@ -8,5 +8,6 @@ mod pbft;
 pub(super) mod placement;
 mod rate_limiter;
 mod replicator;
+mod restored_transactions;
 mod singletons;
 pub(super) mod transactions;

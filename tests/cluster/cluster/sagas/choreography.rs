@@ -189,13 +189,13 @@ async fn each_node_runs_its_steps_and_an_id_is_kept_for_its_retention() {
     assert_contains(&format!("{:?}", refused.await.unwrap_err()), &["sleep"]);
 }
 
-/// Returns the number of stored records, some days after `count` sagas have finished.
+/// Returns the number of stored records, over 400 days after `count` sagas have finished.
 async fn records_after(count: usize) -> u64 {
-    // A day passes in ten seconds, once the sagas have had ten seconds.
+    // Five days pass in a second, once the sagas have had ten seconds.
     let origin = Instant::now();
     let late = move || origin.elapsed().saturating_sub(Duration::from_secs(10));
     let clock =
-        move || UNIX_EPOCH + Duration::from_secs(1 << 30) + origin.elapsed() + late() * 8_640;
+        move || UNIX_EPOCH + Duration::from_secs(1 << 30) + origin.elapsed() + late() * 432_000;
     let system = System::builder("agency").wall_clock(clock).build();
 
     let disk = MemoryDisk::default();

@@ -1,5 +1,6 @@
 //! Sagas on a cluster.
 
 mod choreography;
+mod restores;
 mod takeover;
 mod waits;

@@ -108,6 +108,9 @@ fn restore_pauses_timers_tasks_and_sagas_until_they_are_resumed() {
         rig.sim.restore(&backup).await;
         assert!(is_paused().await);
 
+        let orders = &rig.sim.node(0).await.orders;
+        assert!(orders.clear_doubt("saga").await.unwrap());
+
         // The lost cluster may have attempted the task, so its first refusal is not final.
         rig.resume().await;
         sleep(3 * SECOND).await;
@@ -159,8 +162,11 @@ fn saga_that_a_timer_starts_again_keeps_its_keys_and_may_have_run() {
         rig.sim.restore(&backup).await;
         rig.resume().await;
         sleep(20 * SECOND).await;
-        assert_eq!(rig.attempts("stay"), 3, "the refusal is not final");
+        assert!(rig.attempts("stay") > 3, "the refusal is not final");
         assert_eq!(rig.take_keys(), keys);
+
+        let visits = &rig.sim.node(0).await.visits;
+        assert!(visits.cancel("refuse").await.unwrap());
     });
 }
 
@@ -215,6 +221,10 @@ fn saga_that_times_out_after_a_restore_may_have_had_an_effect() {
         rig.sim.restore(&backup).await;
         rig.resume().await;
         sleep(30 * SECOND).await;
+        rig.expect(&[]).await;
+
+        let orders = &rig.sim.node(0).await.orders;
+        assert!(orders.clear_doubt("saga").await.unwrap());
         rig.expect(&["saga: failed too often"]).await;
     });
 }
