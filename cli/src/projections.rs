@@ -16,7 +16,7 @@ pub(crate) enum Projections {
     List,
     /// Stop a projection, even across restarts, and wait until its handlers have returned
     Pause(Projection),
-    /// Continue a paused projection, or retry a failing one at once
+    /// Continue a paused projection with its read model as it is, or retry a failing one at once
     Resume(Projection),
     /// Start again from the first event or the stored states; pause and clear the read model first
     Rebuild(Projection),

@@ -3,6 +3,7 @@
 use futures::future::AbortHandle;
 use smallvec::SmallVec;
 
+use crate::shard::held_erasure::HeldErasure;
 use crate::shard::state::Waiter;
 use crate::store::task_records::TaskSummary;
 use crate::wire::{Refusal, Response};
@@ -38,6 +39,8 @@ pub(crate) enum Action {
     Interrupt(AbortHandle),
     /// Logs a task that has not succeeded, and has no handler to learn that.
     LogUnnoticed(Box<TaskSummary>),
+    /// Logs a projection that keeps the events of a deleted entity from being erased.
+    LogHeldErasure(HeldErasure),
 }
 
 /// The result of a transition. It allocates only if there are many actions.

@@ -342,6 +342,7 @@ async fn read_model_that_is_ahead_of_its_cursors_gets_each_event_once() {
             let projection = cluster.project(projection).await.unwrap();
             for is_rebuilt in [false, id == 3] {
                 if is_rebuilt {
+                    projection.control(ProjectionAction::Pause).await.unwrap();
                     server.psql("TRUNCATE ticks");
                     projection.control(ProjectionAction::Rebuild).await.unwrap();
                 }

@@ -12,6 +12,10 @@
 //!
 //! A new or rebuilt projection of states first *scans* the stored entities of each shard. Its
 //! cursor keeps the feed meanwhile, which has all changes that the scan may miss.
+//!
+//! A restore takes the cursors back, but not a read model outside the cluster. That may have rows
+//! of entities which the backup lacks, and which no item will ever correct. So a cursor records its
+//! cluster ID, and is paused under a new one until an operator has decided.
 
 pub(crate) mod progress;
 mod recent;

@@ -16,6 +16,10 @@ use crate::wire::{Refusal, Response};
 /// The number of items that are read first. It is small, because their size is not known yet.
 const FIRST_PAGE_LEN: usize = 4;
 
+/// The error of a cursor that a restore has paused.
+const RESTORED: &str = "the cluster was restored, so the read model may have changes that were \
+    lost; clear it and rebuild the projection, or resume the projection if it has none";
+
 /// The first handled item whose progress waits for the timer.
 #[derive(Clone, Copy)]
 pub(crate) struct Unsaved {
@@ -117,22 +121,31 @@ impl Cursor {
         self.forget_failures();
     }
 
-    pub(crate) const fn resume(&mut self) {
+    /// Continues. The operator thereby says that the read model is not ahead of `cluster_id`.
+    pub(crate) fn resume(&mut self, cluster_id: u8) {
         self.stored.is_paused = false;
+        self.stored.cluster_id = Some(cluster_id);
+        self.stored.error.take_if(|error| error == RESTORED);
+
         // The user's database may have been restored.
         self.is_verified = false;
         self.forget_failures();
     }
 
-    /// Starts again as `generation`, unless that has been done.
-    pub(crate) fn rebuild(&mut self, generation: u64, kind: FeedKind) {
-        if generation > self.stored.generation {
-            self.stored = StoredCursor {
-                generation,
-                ..StoredCursor::new(kind)
-            };
-        }
-        self.resume();
+    /// Starts again as `generation`.
+    pub(crate) fn rebuild(&mut self, generation: u64, kind: FeedKind, cluster_id: u8) {
+        debug_assert!(generation > self.stored.generation, "generations must rise");
+        self.stored = StoredCursor {
+            generation,
+            ..StoredCursor::new(kind)
+        };
+        self.resume(cluster_id);
+    }
+
+    /// Waits for an operator, because the read model may be ahead of the restored entities.
+    pub(crate) fn pause_after_restore(&mut self) {
+        self.pause();
+        self.stored.error = Some(RESTORED.to_owned());
     }
 
     const fn forget_failures(&mut self) {
@@ -216,6 +229,7 @@ impl Cursor {
     pub(super) fn advance(&mut self, part: &Part, feed_end: u64, now: Now) {
         self.stored.offset = part.offset_after(part.handled);
         self.stored.scanned = part.scanned_after(part.handled);
+        self.stored.deletions = part.deletions_after(part.handled);
         self.is_verified = part.is_verified;
 
         let next = part.items.get(part.handled).or_else(|| part.items.last());

@@ -14,7 +14,7 @@ use std::time::Duration;
 use greenroom_resilience::Backoff;
 
 use super::progress::Cursor;
-use crate::shard::feed::Item;
+use crate::shard::feed::{Content, Item};
 use crate::shard::state::{Ownership, Shard};
 use crate::store::provenance::ImportedCursor;
 use crate::wire::Refusal;
@@ -32,6 +32,8 @@ pub(crate) struct RoundConfig {
     pub(crate) starts_at_oldest: bool,
     /// Whether its handler tolerates repeats, so that the progress need not be stored at once.
     pub(crate) can_repeat_items: bool,
+    /// Whether a restore can leave its read model ahead of the entities without its noticing.
+    pub(crate) pauses_after_restore: bool,
 }
 
 /// The work of one round in one shard.
@@ -45,6 +47,8 @@ pub(crate) struct Part {
     pub(crate) offset: u64,
     /// Set if `items` are not from the feed, but the stored entities after this key.
     pub(crate) scanned: Option<Arc<str>>,
+    /// The number of deletions that were handled before `items`.
+    deletions: u64,
     /// The offsets of the durable items.
     pub(crate) feed: Range<u64>,
     pub(crate) is_verified: bool,
@@ -68,6 +72,7 @@ impl Part {
             layout: feed.layout,
             offset: cursor.stored.offset,
             scanned: cursor.stored.scanned.clone(),
+            deletions: cursor.stored.deletions,
             feed: feed.start..feed.durable,
             is_verified: cursor.is_verified,
             limit,
@@ -83,6 +88,13 @@ impl Part {
             Some(_) => self.offset,
             None => self.offset + count as u64,
         }
+    }
+
+    /// Returns the number of handled deletions after the first `count` items.
+    pub(crate) fn deletions_after(&self, count: usize) -> u64 {
+        let items = self.items.iter().take(count);
+        let deletions = items.filter(|item| item.content == Content::Deletion);
+        self.deletions + deletions.count() as u64
     }
 
     /// Returns how far the scan of the stored entities has got after the first `count` items.
@@ -110,6 +122,8 @@ pub(crate) struct Plan {
     pub(crate) rounds: Vec<Vec<Part>>,
     /// The uptime at which the next retry is due.
     pub(crate) retry_at: Option<Duration>,
+    /// The shards that begin no round until they have been checked for a restore.
+    pub(crate) unchecked: Vec<Ownership>,
 }
 
 /// A [`Plan`] to which shards are being added.

@@ -7,12 +7,31 @@
 //!
 //! It is the *first* item of an entity that has the state. Wherever a round ends, the states are
 //! then at least as new as the items before the cursor, which is what a waiting caller relies on.
+//!
+//! So a later item can have the same revision, and so can a scan and the feed. The modes that must
+//! not repeat it store the last revision of each entity together with the handler's effect. Unlike
+//! a position in the feed, that also holds for a scan that starts again, and after an import.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use crate::shard::feed::{Content, Item};
+
+/// Returns the revision of the state or the deletion that `item` has for a projection of states.
+pub(crate) const fn revision_of(item: &Item) -> Option<u64> {
+    match item.content {
+        Content::State { revision, .. } => Some(revision),
+        _ => None,
+    }
+}
+
+/// Leaves `item` without a content, unless that is newer than the revision `handled`.
+pub(crate) fn skip_if_handled(item: &mut Item, handled: u64) {
+    if revision_of(item).is_some_and(|revision| revision <= handled) {
+        item.content = Content::Absent;
+    }
+}
 
 /// Gives the first item of each entity in `page` the last content that `page` or the `later` items
 /// have for it, and leaves its other items without one.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom_machine::SeededRng;
+use greenroom_protocols::internal::cluster_id_of;
 
 use super::progress::Cursor;
 use super::recent::RecentItems;
@@ -81,6 +82,17 @@ impl ProjectionTable {
     pub(crate) fn needs_all_events(&self, name: &str) -> bool {
         let running = self.running.get(name);
         running.is_some_and(|running| !running.config.starts_at_oldest)
+    }
+
+    /// Returns whether the projection `name` has yet to check `shard` for a restore.
+    pub(crate) fn is_unchecked(&self, shard: &Shard, name: &str) -> bool {
+        let ownership = shard.ownership();
+        let cluster_id = Some(cluster_id_of(ownership.owner.epoch));
+
+        let running = self.running.get(name);
+        let cursor = self.cursor(ownership.shard, name);
+        running.is_some_and(|running| running.config.pauses_after_restore)
+            && cursor.is_some_and(|cursor| cursor.stored.cluster_id != cluster_id)
     }
 
     /// Returns the key that sends the messages of the projection `name` in `shard`.

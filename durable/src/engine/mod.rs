@@ -17,6 +17,7 @@ mod commits;
 mod delivery;
 mod invariants;
 mod projection_control;
+mod projection_erasure;
 mod projections;
 mod reads;
 mod statistics;

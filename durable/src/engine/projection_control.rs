@@ -2,15 +2,18 @@
 
 use std::time::Duration;
 
+use greenroom_protocols::internal::cluster_id_of;
+
 use super::Engine;
 use super::projections::undelivered;
 use crate::cursor::progress::{Caller, Cursor};
 use crate::effects::Action;
 use crate::schedule::Now;
 use crate::shard::commit::Commit;
+use crate::shard::feed::FeedKind;
 use crate::shard::queue::projection_of;
 use crate::shard::state::{AwaitedWrite, Ownership};
-use crate::store::records::ShardKey;
+use crate::store::records::{ProjectedKeys, ShardKey};
 use crate::wire::{Control, ProjectionRequest, Refusal, Response};
 
 impl Engine {
@@ -34,14 +37,12 @@ impl Engine {
         let result = match request.control {
             Control::Wait => return self.await_offset(now, ownership, name, feed_end, caller),
             Control::Pause => return self.pause(now, ownership, name, key, caller),
-            Control::Resume => self.change_cursor(now, ownership, name, Cursor::resume),
-            Control::CheckRebuild => self.check_rebuild(ownership, name, key),
-            Control::Rebuild(generation) => {
-                let kind = self.feed_kind();
-                self.change_cursor(now, ownership, name, |cursor| {
-                    cursor.rebuild(generation, kind)
-                })
+            Control::Resume => {
+                let cluster_id = cluster_id_of(ownership.owner.epoch);
+                self.change_cursor(now, ownership, name, |cursor| cursor.resume(cluster_id))
             }
+            Control::CheckRebuild => self.check_rebuild(ownership, name, key),
+            Control::Rebuild(generation) => self.rebuild(now, ownership, name, key, generation),
             Control::CheckRemove => self.check_remove(name),
             Control::Remove => self.remove_cursor(now, ownership, name),
         };
@@ -94,7 +95,10 @@ impl Engine {
             Some(cursor) if cursor.has_reached(offset) => {
                 return self.effects.push(Action::Reply(caller.reply, Ok(())));
             }
-            Some(cursor) if cursor.stored.is_paused => "is paused".to_owned(),
+            Some(cursor) if cursor.stored.is_paused => match &cursor.stored.error {
+                Some(error) => format!("is paused: {error}"),
+                None => "is paused".to_owned(),
+            },
             Some(cursor) => match &cursor.stored.error {
                 Some(error) => format!("is failing: {error}"),
                 None => return cursor.add_waiter(now, offset, caller, &mut self.effects),
@@ -124,8 +128,8 @@ impl Engine {
         self.reply_if_stored(ownership, caller.reply, result);
     }
 
-    /// Applies an operator's `change` to the cursor, and stores that.
-    fn change_cursor(
+    /// Applies `change` to the cursor, and stores that.
+    pub(super) fn change_cursor(
         &mut self,
         now: Now,
         ownership: Ownership,
@@ -172,16 +176,66 @@ impl Engine {
     fn check_rebuild(&self, ownership: Ownership, name: &str, sender: &str) -> Result<(), Refusal> {
         self.check_no_messages(ownership, name, sender)?;
 
-        let needs_all = self.projections.needs_all_events(name);
-        if needs_all && self.shards.owned(ownership)?.feed().start > 0 {
+        let entity_type = &self.settings.name;
+        let feed = self.shards.owned(ownership)?.feed();
+        let cursor = self.projections.cursor(ownership.shard, name);
+
+        // A deletion that the cursor has passed is erased, or can be at any moment.
+        let gap = if feed.start > 0 {
+            Some("the retention has deleted events")
+        } else if cursor.is_some_and(|cursor| cursor.stored.deletions > 0) {
+            Some("deletions have erased events")
+        } else {
+            None
+        };
+        if let Some(gap) = gap
+            && self.projections.needs_all_events(name)
+        {
             return Err(Refusal::failed(format_args!(
-                "the retention has deleted events of {:?}; to rebuild the projection {name:?} \
-                 without them, deploy it with `start_at_oldest` first",
-                self.settings.name
+                "{gap} of {entity_type:?}; to rebuild the projection {name:?} without them, deploy \
+                 it with `start_at_oldest` first"
+            )));
+        }
+
+        // Otherwise the read model cannot be empty, and its items would take effect twice.
+        let is_stopped = |cursor: &Cursor| cursor.stored.is_paused && !cursor.is_running();
+        if !cursor.is_some_and(is_stopped) {
+            return Err(Refusal::failed(format_args!(
+                "the projection {name:?} of {entity_type:?} is not paused; pause it, clear its \
+                 read model, and then rebuild it"
             )));
         }
 
         Ok(())
+    }
+
+    /// Starts again as `generation`, unless that has been done.
+    fn rebuild(
+        &mut self,
+        now: Now,
+        ownership: Ownership,
+        name: &str,
+        sender: &str,
+        generation: u64,
+    ) -> Result<(), Refusal> {
+        // A late attempt of the request must not end a later pause.
+        let cursor = self.projections.cursor(ownership.shard, name);
+        if cursor.is_some_and(|cursor| cursor.stored.generation == generation) {
+            return Ok(());
+        }
+        if cursor.is_some_and(|cursor| cursor.stored.generation > generation) {
+            return Err(Refusal::failed("another rebuild has overtaken this one"));
+        }
+
+        // Another operator may have resumed or rebuilt it since the first check.
+        self.check_rebuild(ownership, name, sender)?;
+        self.forget_revisions(now, ownership, name);
+
+        let kind = self.feed_kind();
+        let cluster_id = cluster_id_of(ownership.owner.epoch);
+        self.change_cursor(now, ownership, name, |cursor| {
+            cursor.rebuild(generation, kind, cluster_id);
+        })
     }
 
     fn check_remove(&self, name: &str) -> Result<(), Refusal> {
@@ -203,10 +257,22 @@ impl Engine {
         self.projections
             .remove_cursor(ownership.shard, name, &mut self.effects);
 
+        self.forget_revisions(now, ownership, name);
+
         let mut commit = Commit::default();
         commit.delete(ShardKey::Cursor(name).encode());
         self.store(now, ownership, commit);
         self.trim_states(now, ownership);
         Ok(())
+    }
+
+    /// Deletes the revisions that the projection `name` has sent messages for. It must precede the
+    /// change of the cursor, so that a new scan never finds them.
+    fn forget_revisions(&mut self, now: Now, ownership: Ownership, name: &str) {
+        if self.feed_kind() == FeedKind::States {
+            let mut commit = Commit::default();
+            commit.delete_range(ProjectedKeys(name).all());
+            self.store(now, ownership, commit);
+        }
     }
 }

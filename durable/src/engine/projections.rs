@@ -4,8 +4,11 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use greenroom_protocols::internal::cluster_id_of;
+
 use super::Engine;
 use super::admission::BacklogLimit;
+use crate::cursor::progress::Cursor;
 use crate::cursor::rounds::{Part, Plan, PlanRequest, RoundConfig};
 use crate::cursor::states::keep_latest;
 use crate::schedule::Now;
@@ -57,13 +60,18 @@ impl Engine {
     }
 
     /// Returns the rounds to start. Each part must be passed to
-    /// [`on_part_ended`](Self::on_part_ended), after which the projector must poll again.
+    /// [`on_part_ended`](Self::on_part_ended), and each unchecked shard to
+    /// [`check_restore`](Self::check_restore), after which the projector must poll again.
     pub(crate) fn poll_rounds(&mut self, uptime: Duration, request: PlanRequest<'_>) -> Plan {
         let active = self.projections.active_shards(request.name).into_iter();
         let shards = active.filter_map(|shard| self.shards.get(shard));
-        let shards: Vec<_> = shards
+        let mut shards: Vec<_> = shards
             .filter(|shard| shard.partition() == request.partition)
             .collect();
+
+        let is_unchecked = |shard: &mut &Shard| self.projections.is_unchecked(shard, request.name);
+        let unchecked = shards.extract_if(.., is_unchecked);
+        let unchecked = unchecked.map(Shard::ownership).collect();
 
         for shard in &shards {
             self.projections.update_delivery(
@@ -73,7 +81,36 @@ impl Engine {
                 &mut self.effects,
             );
         }
-        self.projections.plan(uptime, request, shards)
+        Plan {
+            unchecked,
+            ..self.projections.plan(uptime, request, shards)
+        }
+    }
+
+    /// Pauses the projection `name` in a shard if an earlier cluster has run it there.
+    ///
+    /// A cursor that has no cluster ID is new, or the backup lacked it. It is taken for the latter
+    /// if the projection `has_started_in_doubt`: before the work was resumed after a restore.
+    pub(crate) fn check_restore(
+        &mut self,
+        now: Now,
+        ownership: Ownership,
+        name: &str,
+        has_started_in_doubt: bool,
+    ) {
+        let cluster_id = cluster_id_of(ownership.owner.epoch);
+        let check = |cursor: &mut Cursor| {
+            let is_restored = match cursor.stored.cluster_id.replace(cluster_id) {
+                Some(previous) => previous != cluster_id,
+                None => cluster_id > 0 && has_started_in_doubt,
+            };
+            if is_restored {
+                cursor.pause_after_restore();
+            }
+        };
+
+        // The next owner checks a shard that has been lost.
+        _ = self.change_cursor(now, ownership, name, check);
     }
 
     /// Returns the first of the items at `offsets`, or none if they must be read from the store.

@@ -122,6 +122,7 @@ impl Engine {
                 }
             }
             Queued::Trim(trim) => {
+                self.report_held_erasure(now, ownership, &trim);
                 let slowest = self.projections.slowest_offset(ownership.shard);
                 let feed = self.shards.feed_mut(ownership)?;
                 let context = CommitContext::new(&self.settings, &self.ids, ownership, now.wall);

@@ -223,6 +223,19 @@ impl SharedEngine {
                 error = task.error,
                 "a task without a handler has not succeeded"
             ),
+            Action::LogHeldErasure(held) => {
+                let cause = held.cause.describe();
+                if let Some(suppressed) = self.admit_warning(cause) {
+                    logging::warn!(
+                        entity_type = &**self.name(),
+                        projection = &*held.projection,
+                        cause,
+                        remedy = held.remedy(self.name()),
+                        suppressed,
+                        "a projection holds up the erasure of deleted entities"
+                    );
+                }
+            }
         }
     }
 }

@@ -57,7 +57,8 @@ pub struct ProjectionStatus {
     pub remaining: u64,
     /// The age of the oldest of those, in milliseconds.
     pub lag_ms: u64,
-    /// The number of items that have left the feed. A rebuild lacks them only if they are events.
+    /// The number of items that have left the feed, and of the handled deletions that erase events.
+    /// Unless it is 0, a rebuild lacks events. It does not matter for states.
     pub deleted: u64,
     /// The number of shards of the entity type.
     pub shards: u32,
@@ -67,9 +68,9 @@ pub struct ProjectionStatus {
     pub scanning_shards: u32,
     /// The number of shards in which the projection is paused.
     pub paused_shards: u32,
-    /// The number of shards in which its last attempt failed, or one of its messages is parked.
+    /// The number of shards in which its last attempt failed, or that have another `error`.
     pub failing_shards: u32,
-    /// Why one of those attempts failed.
+    /// Why one of those attempts failed, or why else the projection needs an operator.
     pub error: Option<String>,
 }
 
@@ -84,10 +85,14 @@ pub enum ProjectionAction {
     /// Continues a paused projection, and retries a failing one at once. In exactly-once mode, it
     /// also reads the offsets again, which is needed after a read model of events has been
     /// restored. One of states needs a rebuild instead.
+    ///
+    /// If a restore of the cluster has paused the projection, this says that its read model has no
+    /// changes that were lost.
     Resume,
     /// Starts again from the first event, or with all stored states. Pause the projection and clear
-    /// its read model first. If the retention has deleted events, it is refused without
-    /// [`start_at_oldest`](super::Projection::start_at_oldest). It waits for undelivered messages.
+    /// its read model first. It is refused unless the projection is paused, and without
+    /// [`start_at_oldest`](super::Projection::start_at_oldest) also if the retention or the
+    /// deletion of an entity has removed events. It waits for undelivered messages.
     Rebuild,
     /// Forgets the progress, so that the retention no longer waits for it. No node may run it. In
     /// exactly-once mode, delete its rows in `greenroom_projection_offsets` before reusing the
@@ -433,7 +438,7 @@ impl ProjectionStatus {
         let cursor = shard.cursors.get(&self.name).cloned().unwrap_or_default();
         self.handled += cursor.offset;
         self.remaining += shard.feed.end.saturating_sub(cursor.offset);
-        self.deleted += shard.feed.start;
+        self.deleted += shard.feed.start + cursor.deletions;
         self.scanning_shards += u32::from(cursor.scanned.is_some());
         self.paused_shards += u32::from(cursor.is_paused);
         self.failing_shards += u32::from(cursor.error.is_some());

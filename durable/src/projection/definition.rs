@@ -18,6 +18,7 @@ use super::outbox::{Outbox, SendHandler};
 use super::postgres::{Database, ProjectionTransaction};
 use super::projector::Projector;
 use crate::cursor::rounds::RoundConfig;
+use crate::cursor::states::revision_of;
 use crate::entity::definition::DurableEntity;
 use crate::entity::instance::feed_kind;
 use crate::runtime::EntityRuntime;
@@ -31,9 +32,9 @@ const MAX_NAME_LEN: usize = 64;
 #[cfg(feature = "postgres")]
 const SHARDS_PER_TRANSACTION: usize = 64;
 
-/// Decodes an item and starts its handler, which also gets a `T`.
+/// Decodes an item with a floor for its revision, and starts its handler, which also gets a `T`.
 pub(super) type Handler<T> =
-    dyn Fn(T, &Item) -> Result<BoxFuture<'static, ActorResult>, CodecError> + Send + Sync;
+    dyn Fn(T, &Item, u64) -> Result<BoxFuture<'static, ActorResult>, CodecError> + Send + Sync;
 
 /// A handler for all events of the entity type `E`, such as one that builds a read model. See
 /// `docs/protocols/projections.md` for an example and the guarantees.
@@ -69,8 +70,8 @@ pub(super) enum Mode {
 pub struct FeedItem<E: DurableEntity> {
     /// The key of the entity.
     pub key: E::Key,
-    /// The revision of the entity. It increases with each change, even across a deletion, unless
-    /// the store is restored from a backup. Use it with the key to recognize a repeat.
+    /// The revision of the entity. It increases with each change, even across a deletion or a
+    /// restore, but not always by 1. Use it with the key to recognize a repeat.
     pub number: u64,
     /// When its command started, by the wall clock of the entity's node. For a state, it can also
     /// be the time of a change that was skipped, or the time at which a new projection has read it.
@@ -87,8 +88,8 @@ pub enum Change<Event, State = !> {
     Event(Event),
     /// It has no events, and this is its latest state, migrated to the current version.
     ///
-    /// Earlier states and deletions may be skipped. A projection that is behind can get the same
-    /// revision again, in any mode.
+    /// Earlier states and deletions may be skipped. Only an at-least-once projection can get the
+    /// same revision again.
     ///
     /// See `docs/protocols/projections.md#projections-of-states`.
     State(State),
@@ -114,7 +115,9 @@ impl<E: DurableEntity> FeedItem<E> {
         }
     }
 
-    fn decode(item: &Item) -> Result<Self, CodecError> {
+    /// Raises the revision of a state to `floor`. A state that has not changed since a restore then
+    /// replaces those that were lost, even in a read model that ignores lower revisions.
+    fn decode(item: &Item, floor: u64) -> Result<Self, CodecError> {
         let change = match &item.content {
             Content::Event(event) => {
                 Change::Event(codec::decode(event, E::EVENT_VERSION, E::migrate_event)?)
@@ -129,10 +132,7 @@ impl<E: DurableEntity> FeedItem<E> {
             Content::Deletion | Content::State { state: None, .. } => Change::Deleted,
             Content::UnreadState | Content::Absent => unreachable!("a handler gets no such item"),
         };
-        let number = match item.content {
-            Content::State { revision, .. } => revision,
-            _ => item.number,
-        };
+        let number = revision_of(item).map_or(item.number, |revision| revision.max(floor));
 
         Ok(Self {
             time: system_time(item.time),
@@ -143,7 +143,8 @@ impl<E: DurableEntity> FeedItem<E> {
 
 impl<E: DurableEntity> Projection<E> {
     /// Defines the projection `name`, whose `handler` gets each item at least once. After a crash
-    /// or a move of a shard, it gets those of about the last second again.
+    /// or a move of a shard, it gets those of about the last second again. A restore of the cluster
+    /// pauses it, until an operator [rebuilds or resumes](super::ProjectionAction) it.
     ///
     /// `handler` is cloned for each item, so it can own a client. Keep large values in an `Arc`.
     ///
@@ -156,8 +157,10 @@ impl<E: DurableEntity> Projection<E> {
     where
         F: Future<Output = ActorResult> + Send + 'static,
     {
-        let handler: Box<Handler<()>> =
-            Box::new(move |(), item| Ok(Box::pin(handler.clone()(FeedItem::decode(item)?))));
+        let handler: Box<Handler<()>> = Box::new(move |(), item, floor| {
+            let handler = handler.clone();
+            Ok(Box::pin(handler(FeedItem::decode(item, floor)?)))
+        });
         Self::new(name, Mode::AtLeastOnce(handler), 64)
     }
 
@@ -172,8 +175,9 @@ impl<E: DurableEntity> Projection<E> {
         name: &str,
         handler: impl Fn(FeedItem<E>, &Outbox) -> ActorResult + Send + Sync + 'static,
     ) -> Self {
-        let handler: Box<SendHandler> =
-            Box::new(move |item, outbox| Ok(handler(FeedItem::decode(item)?, outbox)));
+        let handler: Box<SendHandler> = Box::new(move |item, floor, outbox| {
+            Ok(handler(FeedItem::decode(item, floor)?, outbox))
+        });
         Self::new(name, Mode::ToEntities(handler), 64)
     }
 
@@ -182,14 +186,18 @@ impl<E: DurableEntity> Projection<E> {
     ///
     /// `handler` is cloned for each item, so it can own a client. Keep large values in an `Arc`.
     ///
-    /// The progress is in the table `greenroom_projection_offsets`, which is created if it is
-    /// missing. The database need not be the one that stores the entities. It is first used when
-    /// the projection runs, so an outage delays only the projection.
+    /// The progress is in the table `greenroom_projection_offsets`, and for states also in
+    /// `greenroom_projection_revisions`. They are created if they are missing. The database need
+    /// not be the one that stores the entities. It is first used when the projection runs, so an
+    /// outage delays only the projection.
     ///
     /// The progress counts the events of each shard and uses no transaction IDs of the server, so
     /// the feed does not wait for unrelated open transactions or undecided two-phase commits.
     ///
     /// # After a restore
+    ///
+    /// A restore of the cluster pauses a projection of states. Resume it if its read model is from
+    /// the same dump as the entities, and rebuild it otherwise. One of events checks its offsets:
     ///
     /// - If the entities and the read model are from the same dump, the projection continues, also
     ///   on another server. A dump from before a change of the shard count needs a rebuild.
@@ -205,9 +213,12 @@ impl<E: DurableEntity> Projection<E> {
         H: FnOnce(ProjectionTransaction, FeedItem<E>) -> F + Clone + Send + Sync + 'static,
         F: Future<Output = ActorResult> + Send + 'static,
     {
-        let handler: Box<Handler<_>> = Box::new(move |transaction, item| {
+        let handler: Box<Handler<_>> = Box::new(move |transaction, item, floor| {
             let handler = handler.clone();
-            Ok(Box::pin(handler(transaction, FeedItem::decode(item)?)))
+            Ok(Box::pin(handler(
+                transaction,
+                FeedItem::decode(item, floor)?,
+            )))
         });
         let database = Box::new(Database::new(postgres, handler));
         Self::new(name, Mode::ExactlyOnce(database), 2)
@@ -275,6 +286,9 @@ impl<E: DurableEntity> Projection<E> {
     /// [retention](crate::DurableConfig::event_retention) has deleted. By default, it
     /// fails in each shard that has lost any. It also misses the events that other entities of such
     /// a shard had persisted before.
+    ///
+    /// It also allows a rebuild without the erased events of deleted entities, which is refused by
+    /// default. That is right for a read model that keeps nothing of a deleted entity.
     pub const fn start_at_oldest(mut self) -> Self {
         self.definition.starts_at_oldest = true;
         self
@@ -294,6 +308,13 @@ impl Definition {
             backoff: self.backoff.clone(),
             starts_at_oldest: self.starts_at_oldest,
             can_repeat_items: matches!(self.mode, Mode::AtLeastOnce(_)),
+            pauses_after_restore: match self.mode {
+                Mode::AtLeastOnce(_) => true,
+                Mode::ToEntities(_) => false,
+                // The offsets show a lost event, but a state can be newer than its offset.
+                #[cfg(feature = "postgres")]
+                Mode::ExactlyOnce(_) => self.kind == FeedKind::States,
+            },
         }
     }
 
@@ -375,6 +396,7 @@ impl EntityRuntime {
                 engine: Arc::clone(engine),
                 definition: Arc::clone(&definition),
                 partition,
+                started_at: now.wall,
             };
             self.spawn_worker(&actors, Box::pin(projector.run()));
         }

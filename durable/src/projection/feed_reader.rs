@@ -59,7 +59,8 @@ pub(super) async fn read_feed(
     Ok(items)
 }
 
-/// Reads the events of `items`. If they are large, removes items from the end, but not all.
+/// Reads the events of `items`. If they are large, removes items from the end, but not all. An
+/// event that has been erased stays [absent](Content::Absent).
 pub(super) async fn read_contents(
     shard: &OwnedShard,
     items: &mut Vec<Item>,
@@ -89,14 +90,6 @@ pub(super) async fn read_contents(
     }
 
     items.truncate(len);
-
-    // They are from before the type had events.
-    for item in items
-        .iter_mut()
-        .filter(|item| item.content == Content::UnreadState)
-    {
-        item.content = Content::Absent;
-    }
     Ok(())
 }
 
@@ -111,11 +104,17 @@ fn runs_of(items: &[Item]) -> Vec<Run> {
             continue;
         }
 
-        let run = *open.entry(&item.entity).or_insert(runs.len());
-        if run == runs.len() {
-            runs.push(Run::new());
+        // The numbers of an entity jump after a restore.
+        let is_continued = |run: &usize| {
+            let run: &Run = &runs[*run];
+            items[run[0]].number + run.len() as u64 == item.number
+        };
+        if let Some(run) = open.get(&item.entity).copied().filter(is_continued) {
+            runs[run].push(index);
+        } else {
+            open.insert(&item.entity, runs.len());
+            runs.push(vec![index]);
         }
-        runs[run].push(index);
     }
     runs
 }

@@ -10,6 +10,8 @@ mod outbox;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod projector;
+#[cfg(feature = "postgres")]
+mod revisions;
 mod state_reader;
 
 pub use control::{ProjectionAction, ProjectionRef, ProjectionStatus};

@@ -3,7 +3,8 @@
 //! # Design
 //!
 //! The messages are stored in one commit with the cursor, so each item causes them exactly once,
-//! and again after a rebuild. Their sender is a reserved key in the same shard.
+//! and again after a rebuild. Their sender is a reserved key in the same shard. For a state, that
+//! commit also has its [revision](crate::cursor::states).
 //!
 //! A shard begins no round while messages of the previous one are undelivered. That limits the
 //! backlog, and a caller that waits for the projection or pauses it knows that they have arrived.
@@ -16,19 +17,23 @@ use greenroom::codec::CodecError;
 use greenroom::panic::catch_panic;
 use parking_lot::Mutex;
 
-use super::projector::Projector;
+use super::projector::{Projector, revision_floor};
+use super::state_reader::skip_sent;
 use crate::cursor::rounds::Part;
+use crate::cursor::states::revision_of;
 use crate::engine::undelivered;
 use crate::entity::context::{Changes, NewMessage, Outgoing};
 use crate::entity::definition::DurableEntity;
 use crate::entity::keys::MAX_KEY_LEN;
 use crate::handle::OwnedShard;
 use crate::shard::commit::Commit;
-use crate::shard::feed::{Content, Item};
+use crate::shard::feed::{Content, FeedKind, Item};
 use crate::shard::queue::projection_of;
 use crate::store::Scan;
 use crate::store::provenance::ImportedCursor;
-use crate::store::records::{Queued, ShardKey, StoredCursor, decode, encode, successor};
+use crate::store::records::{
+    ProjectedKeys, Queued, ShardKey, StoredCursor, decode, encode, successor,
+};
 use crate::wire::Refusal;
 
 /// The bytes of a commit that are left for the cursor.
@@ -37,9 +42,9 @@ const CURSOR_SIZE: usize = 256;
 /// The most imported messages that are read at once.
 const PAGE_LEN: usize = 64;
 
-/// Decodes an item and runs its handler.
+/// Decodes an item with a floor for its revision, and runs its handler.
 pub(super) type SendHandler =
-    dyn Fn(&Item, &Outbox) -> Result<ActorResult, CodecError> + Send + Sync;
+    dyn Fn(&Item, u64, &Outbox) -> Result<ActorResult, CodecError> + Send + Sync;
 
 /// The messages that one item of a [projection into entities](super::Projection::to_entities)
 /// causes.
@@ -79,6 +84,11 @@ impl Projector {
         part.is_verified = true;
 
         self.load_part(part).await?;
+        if self.definition.kind == FeedKind::States {
+            // The revisions of the previous round are durable, because its messages have arrived.
+            let shard = self.shard_of(part);
+            Box::pin(skip_sent(&shard, &self.definition.name, &mut part.items)).await?;
+        }
         self.commit_items(handler, part)
     }
 
@@ -131,11 +141,12 @@ impl Projector {
         let key_size = part.scanned.as_ref().map_or(0, |_| MAX_KEY_LEN);
         let limit = limit.saturating_sub(CURSOR_SIZE + imported_size + key_size);
 
+        let floor = revision_floor(part);
         let mut commit = Commit::default();
         let mut count = 0;
         let mut result = Ok(());
         for item in &part.items {
-            match messages_of(handler, item, &shard, &sender, limit) {
+            match messages_of(handler, item, floor, &shard, &sender, name, limit) {
                 Ok(messages) if commit.size + messages.size > limit => break,
                 Ok(messages) => commit.append(messages),
                 Err(error) => {
@@ -152,6 +163,7 @@ impl Projector {
                 imported: part.imported.clone(),
                 offset: part.offset_after(count),
                 scanned: part.scanned_after(count),
+                deletions: part.deletions_after(count),
                 ..StoredCursor::default()
             };
             let now = self.engine.now();
@@ -172,12 +184,15 @@ impl Projector {
     }
 }
 
-/// Runs `handler` for `item`, and returns its messages from `sender` if they fit into `max_size`.
+/// Runs the `handler` of the projection `name` for `item`, and returns its messages from `sender`
+/// if they fit into `max_size`.
 fn messages_of(
     handler: &SendHandler,
     item: &Item,
+    floor: u64,
     shard: &OwnedShard,
     sender: &Arc<str>,
+    name: &str,
     max_size: usize,
 ) -> Result<Commit, Refusal> {
     let mut commit = Commit::default();
@@ -186,7 +201,7 @@ fn messages_of(
     }
 
     let outbox = Outbox(Mutex::default());
-    let handled = catch_panic(|| handler(item, &outbox)).map_err(Refusal::failed)??;
+    let handled = catch_panic(|| handler(item, floor, &outbox)).map_err(Refusal::failed)??;
     let changes = outbox.0.into_inner();
     if let Some(error) = changes.error.or_else(|| handled.err()) {
         return Err(Refusal::failed(error));
@@ -196,6 +211,14 @@ fn messages_of(
         let context = shard.context();
         context.enqueue_message(&mut commit, Arc::clone(sender), to, body);
     }
+
+    // Without messages, a repeat has no effect.
+    if let Some(revision) = revision_of(item)
+        && !commit.messages.is_empty()
+    {
+        commit.put(ProjectedKeys(name).of(&item.entity), encode(&revision));
+    }
+
     if commit.size > max_size {
         return Err(Refusal::failed(format_args!(
             "the messages take {} bytes, but the store's limit is {max_size}",

@@ -8,7 +8,8 @@
 //! the same pool, and enough rounds would wait for each other forever.
 //!
 //! With an offset, it stores a checksum of the last item. If the entities are restored from a
-//! backup, their feed continues with other items, and the offset would otherwise skip them.
+//! backup, their feed continues with other items, and the offset would otherwise skip them. For
+//! states, it also stores their [revisions](super::revisions).
 
 use std::collections::BTreeSet;
 use std::ops::Deref;
@@ -26,6 +27,7 @@ use tokio_postgres::types::{ToSql, Type};
 use super::definition::{Definition, Handler};
 use super::feed_reader::read_feed;
 use super::projector::Projector;
+use super::revisions::Revisions;
 use crate::cursor::rounds::Part;
 use crate::shard::feed::{Content, FeedKind};
 use crate::store::provenance::{Origin, feed_id};
@@ -86,6 +88,16 @@ struct Names<'a> {
     projection: &'a str,
 }
 
+impl<'a> Names<'a> {
+    /// Returns the table of revisions, which only a projection of states has.
+    fn revisions(self, definition: &Definition) -> Option<Revisions<'a>> {
+        (definition.kind == FeedKind::States).then_some(Revisions {
+            entity_type: self.entity_type,
+            projection: self.projection,
+        })
+    }
+}
+
 /// A row of `greenroom_projection_offsets`.
 #[derive(Clone, Copy, Default)]
 struct Checkpoint {
@@ -101,6 +113,20 @@ impl Checkpoint {
         let shard = part.feed_id();
         let checkpoint = checkpoints.iter().find(|stored| stored.shard == shard);
         checkpoint.copied().unwrap_or_default()
+    }
+
+    /// Returns the row after the handled items of `part`, if it has any.
+    fn after(part: &Part) -> Option<Self> {
+        let last = part.items[..part.handled].last()?;
+        Some(Self {
+            shard: part.feed_id(),
+            generation: part.generation,
+            offset: part.offset_after(part.handled),
+            checksum: match part.scanned {
+                Some(_) => SCAN_CHECKSUM,
+                None => last.checksum(),
+            },
+        })
     }
 
     /// Returns the offset in the generation of `part`, which a rebuild may have begun since.
@@ -195,6 +221,7 @@ impl Database {
             entity_type: projector.engine.name(),
             projection: &definition.name,
         };
+        let revisions = names.revisions(definition);
         let partitions = projector.engine.node.partitions.count();
 
         let mut stored = Vec::new();
@@ -202,6 +229,9 @@ impl Database {
             let begin = self.begin(definition, partitions, names, parts);
             let (transaction, checkpoints) = within(definition, begin).await?;
             stored = checkpoints;
+            if let Some(revisions) = revisions {
+                within(definition, revisions.delete_orphans(&transaction)).await?;
+            }
             // Committing the locks waits until the offsets are replicated.
             within(definition, transaction.finish("COMMIT")).await?;
         }
@@ -232,6 +262,9 @@ impl Database {
             }
             part.skip_handled(&locked);
         }
+        if let Some(revisions) = revisions {
+            within(definition, revisions.skip_handled(&transaction, parts)).await?;
+        }
 
         let transaction = ProjectionTransaction(Arc::new(transaction));
         let mut reached = Vec::new();
@@ -245,17 +278,7 @@ impl Database {
                 break;
             }
 
-            if let Some(last) = part.items[..part.handled].last() {
-                reached.push(Checkpoint {
-                    shard: part.feed_id(),
-                    generation: part.generation,
-                    offset: part.offset_after(part.handled),
-                    checksum: part
-                        .scanned
-                        .as_ref()
-                        .map_or_else(|| last.checksum(), |_| SCAN_CHECKSUM),
-                });
-            }
+            reached.extend(Checkpoint::after(part));
         }
 
         let transaction = Arc::into_inner(transaction.0);
@@ -266,6 +289,9 @@ impl Database {
 
         let kept = || Failure::message("the handler has kept its transaction after it returned");
         let transaction = transaction.ok_or_else(kept)?;
+        if let Some(revisions) = revisions {
+            within(definition, revisions.update(&transaction, parts)).await?;
+        }
         within(definition, commit(transaction, names, &reached)).await?;
         Ok(true)
     }
@@ -291,6 +317,9 @@ impl Database {
 
             pool.create_table("greenroom_projection_offsets", SCHEMA_SQL)
                 .await?;
+            if definition.kind == FeedKind::States {
+                Revisions::create_table(&pool).await?;
+            }
             Ok::<_, PostgresError>(pool)
         };
         let transaction = self.pool.get_or_try_init(open).await?.begin().await?;

@@ -12,6 +12,7 @@ use futures::future::OptionFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use greenroom::panic::catch_panic;
 use greenroom::{ActorResult, Failure};
+use greenroom_protocols::internal::{cluster_id_of, token_floor};
 use greenroom_resilience::logging;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -22,6 +23,7 @@ use crate::cursor::rounds::{Part, Plan, PlanRequest};
 use crate::effects::Wakeup;
 use crate::handle::{OwnedShard, SharedEngine};
 use crate::shard::feed::{Content, FeedKind, Item};
+use crate::shard::state::Ownership;
 use crate::wire::Refusal;
 use crate::workers::waiting::{Woken, next_event};
 
@@ -32,10 +34,16 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// items instead of one, and a busy entity is handled once for several of its changes.
 const STATES_INTERVAL: Duration = Duration::from_millis(25);
 
+/// How long after the work was resumed a new projection may still be one that the backup lacked, in
+/// milliseconds. Another node's clock has recorded that time, and this node may have been starting.
+const RESUME_MARGIN: u64 = 10_000;
+
 pub(super) struct Projector {
     pub(super) engine: Arc<SharedEngine>,
     pub(super) definition: Arc<Definition>,
     pub(super) partition: usize,
+    /// The wall time at which this node has started the projection.
+    pub(super) started_at: u64,
 }
 
 impl Projector {
@@ -61,9 +69,14 @@ impl Projector {
                 room: concurrency - running.len(),
                 last_shard,
             };
-            let Plan { rounds, retry_at } = self
+            let Plan {
+                rounds,
+                retry_at,
+                unchecked,
+            } = self
                 .engine
                 .update(|engine| engine.poll_rounds(uptime, request));
+            self.check_restore(&unchecked);
             if let Some(part) = rounds.iter().flatten().next_back() {
                 last_shard = part.ownership.shard;
             }
@@ -92,6 +105,23 @@ impl Projector {
                 Woken::Signal(()) | Woken::Timeout => {}
             }
         }
+    }
+
+    fn check_restore(&self, shards: &[Ownership]) {
+        if shards.is_empty() {
+            return;
+        }
+
+        let now = self.engine.now();
+        let name = &self.definition.name;
+        let sharding = &self.engine.node.sharding;
+        let earliest = self.started_at.saturating_sub(RESUME_MARGIN);
+        let has_started_in_doubt = sharding.may_have_been_lost(earliest);
+        self.engine.update(|engine| {
+            for &ownership in shards {
+                engine.check_restore(now, ownership, name, has_started_in_doubt);
+            }
+        });
     }
 
     fn save_cursors(&self) {
@@ -168,16 +198,33 @@ impl Projector {
             return Ok(());
         }
         Box::pin(read_contents(&shard, &mut items)).await?;
+        self.skip_unwanted(part, &mut items)?;
+        part.items = items;
+        Ok(())
+    }
 
-        // An import keeps the items that the projection had handled before it.
+    /// Skips the `items` of a type with events that the handler must not get. Fails if a rebuild
+    /// lacks an event, whose deletion its check could not know from the cursor.
+    fn skip_unwanted(&self, part: &Part, items: &mut [Item]) -> Result<(), Refusal> {
+        let needs_erased = part.generation > 0 && !self.definition.starts_at_oldest;
         let imported = part.imported.as_deref();
-        for item in &mut items {
+
+        for item in items {
+            // An import keeps the items that the projection had handled before it.
             let provenance = item.provenance.as_ref();
-            if provenance.is_some_and(|provenance| provenance.is_handled(imported)) {
+            let is_handled = provenance.is_some_and(|provenance| provenance.is_handled(imported));
+
+            // A state is from before the type had events.
+            if is_handled || item.content == Content::UnreadState {
                 item.content = Content::Absent;
+            } else if item.content == Content::Absent && needs_erased {
+                return Err(self.item_failed(
+                    item,
+                    "it was erased with its entity; to finish the rebuild without such events, \
+                     deploy the projection with `start_at_oldest`",
+                ));
             }
         }
-        part.items = items;
         Ok(())
     }
 
@@ -214,7 +261,7 @@ impl Projector {
             }
 
             if item.content != Content::Absent
-                && let Err(error) = call(handler, argument, item, limit).await
+                && let Err(error) = call(handler, argument, item, revision_floor(part), limit).await
             {
                 part.error = Some(self.item_failed(item, error));
                 return;
@@ -261,14 +308,20 @@ impl Projector {
     }
 }
 
+/// Returns a number above the revisions of all earlier clusters, and below those of this one.
+pub(super) fn revision_floor(part: &Part) -> u64 {
+    token_floor(cluster_id_of(part.ownership.owner.epoch))
+}
+
 /// Runs `handler`, and treats a panic or a timeout as a failure.
 async fn call<T: Clone + Sync>(
     handler: &Handler<T>,
     argument: &T,
     item: &Item,
+    floor: u64,
     limit: Duration,
 ) -> ActorResult {
-    let mut handled = catch_panic(|| handler(argument.clone(), item))??;
+    let mut handled = catch_panic(|| handler(argument.clone(), item, floor))??;
     let handled = poll_fn(|cx| {
         catch_panic(|| handled.as_mut().poll(cx)).unwrap_or_else(|panic| Poll::Ready(Err(panic)))
     });

@@ -303,6 +303,9 @@ impl NewShard {
         let mut cursor = StoredCursor {
             generation,
             offset: self.offsets.start,
+            cluster_id: predecessors
+                .iter()
+                .find_map(|old| old.cursors.get(name)?.cluster_id),
             ..StoredCursor::default()
         };
 
@@ -315,6 +318,7 @@ impl NewShard {
 
             let stored = stored.cloned().unwrap_or_default();
             cursor.is_paused |= stored.is_paused;
+            cursor.deletions += stored.deletions;
             cursor.error = cursor.error.or(stored.error);
 
             // It has missed deleted items, which must still be reported.

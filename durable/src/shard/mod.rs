@@ -6,6 +6,7 @@
 pub(crate) mod commit;
 pub(crate) mod context;
 pub(crate) mod feed;
+pub(crate) mod held_erasure;
 pub(crate) mod load;
 pub(crate) mod queue;
 pub(crate) mod settings;

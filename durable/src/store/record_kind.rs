@@ -6,8 +6,8 @@ use greenroom::codec::CodecError;
 
 use super::bulk::all_keys;
 use super::records::{
-    ATTEMPTS, END, ENTITIES, EVENT, FAILING, FEED, KEYS, Position, REPLIES, SAGAS, STARTS,
-    ShardKey, TASKS, corrupt, decode_text,
+    ATTEMPTS, END, ENTITIES, EVENT, FAILING, FEED, KEYS, PROJECTED, Position, REPLIES, SAGAS,
+    STARTS, ShardKey, TASKS, corrupt, decode_text,
 };
 
 pub(crate) enum RecordKind<'a> {
@@ -29,6 +29,10 @@ impl<'a> RecordKind<'a> {
         match key {
             [ENTITIES | KEYS, rest @ ..] => {
                 let entity = rest.split(|byte| *byte == END).next().unwrap_or_default();
+                decode_text(key, entity).map(Self::Entity)
+            }
+            [PROJECTED, rest @ ..] => {
+                let entity = rest.rsplit(|byte| *byte == END).next().unwrap_or_default();
                 decode_text(key, entity).map(Self::Entity)
             }
             [FEED, ..] => Ok(Self::FeedRow),

@@ -118,6 +118,7 @@ async fn run_scenario(cluster: &Cluster, jetstream: &Context, stream: &Stream) -
     projection.wait_for(CUSTOMER, WAIT_TIMEOUT).await?;
 
     // Both events are published again, as the most recent ones are after a crash.
+    projection.control(ProjectionAction::Pause).await?;
     projection.control(ProjectionAction::Rebuild).await?;
     account.close().timeout(WAIT_TIMEOUT).await?;
     projection.wait_for(CUSTOMER, WAIT_TIMEOUT).await?;

@@ -200,6 +200,7 @@ async fn each_event_is_stored_once_and_in_order_despite_outages_and_a_rebuild() 
 
     // A plain subscriber also sees the duplicates, which shows that all events are sent again.
     let mut publishes = client.subscribe(format!("{SOURCE}.>")).await?;
+    bank.projection.control(ProjectionAction::Pause).await?;
     bank.projection.control(ProjectionAction::Rebuild).await?;
 
     let mut ids = BTreeSet::new();

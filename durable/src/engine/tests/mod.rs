@@ -107,6 +107,7 @@ impl Run {
             backoff: BACKOFF,
             starts_at_oldest: false,
             can_repeat_items: false,
+            pauses_after_restore: false,
         };
         let sender = |shard| format!("{PROJECTION_KEY_PREFIX}{PROJECTION}.{shard}").into();
         let senders = (0..SHARDS).map(sender).collect();
@@ -136,7 +137,10 @@ impl Run {
             match action {
                 Action::Answer(waiter, result) => waiter(result),
                 Action::Interrupt(attempt) => attempt.abort(),
-                Action::Reply(..) | Action::DropReply(_) | Action::LogUnnoticed(_) => {}
+                Action::Reply(..)
+                | Action::DropReply(_)
+                | Action::LogUnnoticed(_)
+                | Action::LogHeldErasure(_) => {}
             }
         }
 

@@ -27,6 +27,7 @@
 //! | `SAGAS`, ... | the records of [sagas](crate::saga) |
 //! | `TASKS`, `FAILING` or `ATTEMPTS`, ... | the records of [tasks](super::task_records) |
 //! | `STARTS`, hash of a saga's name and ID, [`Position`] | nothing; the queue has its start |
+//! | `PROJECTED`, name of a projection, entity | the last revision that it has sent messages for |
 //!
 //! Numbers in keys are big-endian, and a text ends with the byte 0xff, which UTF-8 does not use.
 //! Values other than events are postcard. The order of the tags lets one scan open a shard, and one
@@ -39,6 +40,7 @@ mod feed;
 mod inbox;
 mod key_seed;
 mod position;
+mod projection;
 mod queue;
 mod request_trace;
 pub(crate) mod revision;
@@ -52,6 +54,7 @@ pub(crate) use feed::{FeedEntry, decode_feed_row, feed_from, feed_row};
 pub(crate) use inbox::{Inbox, StepOutcome, StepReply};
 pub(crate) use key_seed::KeySeed;
 pub(crate) use position::{MessageId, Position};
+pub(crate) use projection::{ProjectedKeys, entities_after};
 pub(crate) use queue::{
     Address, Body, Destination, Queued, StoredParked, StoredRetry, StoredSignal, Timer, Trim,
     saga_starts,
@@ -78,6 +81,7 @@ pub(super) const TASKS: u8 = 8;
 pub(super) const FAILING: u8 = 9;
 pub(super) const STARTS: u8 = 10;
 pub(super) const ATTEMPTS: u8 = 11;
+pub(super) const PROJECTED: u8 = 17;
 
 /// The keys below this one are those that are read when a shard is opened.
 pub(crate) const FIRST_LASTING_KEY: &[u8] = &[ENTITIES];

@@ -99,27 +99,57 @@ pub(crate) struct StoredCursor {
     /// Set if the progress began with another number of shards. A rebuild clears it.
     pub(crate) imported: Option<Arc<ImportedCursor>>,
     /// Set while a projection of states goes through the stored entities. It is the last key that
-    /// has been handled, which is empty at first. If set, it follows the other fields in the
-    /// record.
+    /// has been handled, which is empty at first.
     #[serde(skip)]
     pub(crate) scanned: Option<Arc<str>>,
+    /// The number of handled deletions of entities with events, which a rebuild would lack.
+    #[serde(skip)]
+    pub(crate) deletions: u64,
+    /// The ID of the last cluster that has checked whether the read model may be ahead of it.
+    #[serde(skip)]
+    pub(crate) cluster_id: Option<u8>,
+}
+
+/// The end of the record of a [`StoredCursor`], after the key of its scan.
+#[derive(Serialize, Deserialize)]
+struct CursorTrailer {
+    is_scanning: bool,
+    deletions: u64,
+    cluster_id: Option<u8>,
 }
 
 impl StoredCursor {
     pub(crate) fn encode(&self) -> Vec<u8> {
+        let key = self.scanned.as_deref().unwrap_or_default();
+        let trailer = CursorTrailer {
+            is_scanning: self.scanned.is_some(),
+            deletions: self.deletions,
+            cluster_id: self.cluster_id,
+        };
+
         let mut record = encode(self);
-        if let Some(key) = &self.scanned {
-            encode_into(key, &mut record);
-        }
+        encode_into(&(key, trailer), &mut record);
         record
     }
 
     pub(crate) fn decode(record: &[u8]) -> Result<Self, CodecError> {
-        let (mut cursor, rest): (Self, _) = take_from_bytes(record)
-            .map_err(|error| CodecError::new(format!("a stored cursor is corrupt: {error}")))?;
-        if !rest.is_empty() {
-            cursor.scanned = Some(decode(rest)?);
+        let invalid = |error| CodecError::new(format!("a stored cursor is corrupt: {error}"));
+        let (mut cursor, rest): (Self, _) = take_from_bytes(record).map_err(invalid)?;
+        if rest.is_empty() {
+            return Ok(cursor);
         }
+
+        let (key, rest): (&str, _) = take_from_bytes(rest).map_err(invalid)?;
+        if rest.is_empty() {
+            // Without a trailer, the scan went in another order and left out the deleted keys.
+            cursor.scanned = Some(Arc::default());
+            return Ok(cursor);
+        }
+
+        let trailer: CursorTrailer = decode(rest)?;
+        cursor.scanned = trailer.is_scanning.then(|| key.into());
+        cursor.deletions = trailer.deletions;
+        cursor.cluster_id = trailer.cluster_id;
         Ok(cursor)
     }
 }
@@ -201,26 +231,47 @@ impl From<CallId> for [u64; 3] {
 mod tests {
     use super::*;
 
+    const FIELDS: &[u8] = b"\x02\xac\x02\x01\x01\x01e\x00";
+
+    fn cursor(scanned: Option<&str>) -> StoredCursor {
+        StoredCursor {
+            generation: 2,
+            offset: 300,
+            is_paused: true,
+            error: Some("e".to_owned()),
+            scanned: scanned.map(Arc::from),
+            ..StoredCursor::default()
+        }
+    }
+
     #[test]
     fn cursor_keeps_its_bytes_at_each_stage_of_a_scan() {
         let stages: [(_, &[u8]); 3] = [
-            (Some(""), b"\x02\xac\x02\x01\x01\x01e\x00\x00"),
-            (Some("k"), b"\x02\xac\x02\x01\x01\x01e\x00\x01k"),
-            (None, b"\x02\xac\x02\x01\x01\x01e\x00"),
+            (Some(""), b"\x00\x01\x05\x01\x07"),
+            (Some("k"), b"\x01k\x01\x05\x01\x07"),
+            (None, b"\x00\x00\x05\x01\x07"),
         ];
 
-        for (scanned, record) in stages {
+        for (scanned, rest) in stages {
+            let record = [FIELDS, rest].concat();
             let cursor = StoredCursor {
-                generation: 2,
-                offset: 300,
-                is_paused: true,
-                error: Some("e".to_owned()),
-                imported: None,
-                scanned: scanned.map(Arc::from),
+                deletions: 5,
+                cluster_id: Some(7),
+                ..cursor(scanned)
             };
 
             assert_eq!(cursor.encode(), record);
-            assert_eq!(StoredCursor::decode(record).unwrap(), cursor);
+            assert_eq!(StoredCursor::decode(&record).unwrap(), cursor);
+        }
+    }
+
+    #[test]
+    fn cursor_without_a_trailer_starts_an_unfinished_scan_again() {
+        let stages: [(&[u8], _); 3] = [(b"\x00", Some("")), (b"\x01k", Some("")), (b"", None)];
+
+        for (rest, scanned) in stages {
+            let record = [FIELDS, rest].concat();
+            assert_eq!(StoredCursor::decode(&record).unwrap(), cursor(scanned));
         }
     }
 }

@@ -10,6 +10,8 @@ mod inbox;
 mod inbox_restores;
 #[cfg(feature = "long")]
 mod lease_lapses;
+mod projection_guards;
+mod projection_law;
 mod projections;
 mod resharding;
 #[cfg(feature = "long")]

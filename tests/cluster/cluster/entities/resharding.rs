@@ -190,7 +190,7 @@ impl Stored {
 
         for name in PROJECTIONS {
             let world = world.clone();
-            let projection =
+            let mut projection =
                 Projection::to_entities(name, move |item: FeedItem<Worker>, outbox| {
                     if name == "failing" && item.key % 3 == 1 {
                         world.check(item.number)?;
@@ -207,6 +207,10 @@ impl Stored {
                     Ok(())
                 });
 
+            // Its rebuild lacks the events of the deleted entity.
+            if name == "paused" && self.retention.is_none() {
+                projection = projection.start_at_oldest();
+            }
             cluster
                 .project(projection)
                 .await
@@ -423,6 +427,7 @@ async fn finish(service: Service, has_all_events: bool) {
     }
 
     if has_all_events {
+        assert!(service.control(ProjectionAction::Pause).await);
         assert!(service.control(ProjectionAction::Rebuild).await);
         check(&service.items("paused", 2 * len).await[handled..], jobs);
     }
@@ -497,6 +502,7 @@ fn scan_of_states_misses_nothing_if_the_shard_count_changes_meanwhile() {
         let cluster = stored.start(&World::default(), 0).await.cluster;
         cluster.durable::<Note>(|_| Note).await.unwrap();
         let table = cluster.project(log.projection(ms(1))).await.unwrap();
+        table.control(ProjectionAction::Resume).await.unwrap();
         for key in 0..120 {
             table.wait_for(&key, LONG).await.unwrap();
         }

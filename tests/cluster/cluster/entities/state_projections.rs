@@ -208,11 +208,23 @@ fn read_models_end_equal_to_the_states_after_a_rebuild_under_random_faults() {
     simulate(3, DurableConfig::default(), BOTH, async |sim, log| {
         let rebuild = async {
             sleep(ms(1_000 + sim.seed() % 5 * 500)).await;
-            join_all(BOTH.iter().map(|name| control(sim, name, Pause))).await;
-            log.0.lock().clear();
-            let wipe = async |node: &Node| node.boards.get(&0).wipe().request_id("wipe").await;
-            sim.retry(wipe).await;
-            join_all(BOTH.iter().map(|name| control(sim, name, Rebuild))).await;
+
+            // A rebuild that has failed starts again with the pause.
+            for attempt in 0.. {
+                join_all(BOTH.iter().map(|name| control(sim, name, Pause))).await;
+                log.0.lock().clear();
+                let id = format!("wipe-{attempt}");
+                let wipe = async |node: &Node| node.boards.get(&0).wipe().request_id(&id).await;
+                sim.retry(wipe).await;
+
+                let rebuild = async |node: &Node| {
+                    node.notes.projection("table").control(Rebuild).await?;
+                    node.notes.projection("board").control(Rebuild).await
+                };
+                if sim.call(attempt % 3, rebuild).await == Some(Ok(())) {
+                    break;
+                }
+            }
         };
 
         // The first notes do not change after the rebuild.
@@ -245,7 +257,9 @@ fn new_projection_includes_unchanged_entities_and_wait_for_covers_them() {
             (status.handled, status.deleted, status.scanning_shards),
             (0, 0, 0)
         );
-        assert_eq!(log.0.lock().len(), expected.len());
+
+        // The deleted notes have items too.
+        assert_eq!(log.0.lock().len(), 100);
 
         for (value, state) in [(7, Some(7)), (8, None), (9, Some(9))] {
             control(sim, "table", Pause).await;

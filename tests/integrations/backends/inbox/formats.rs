@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use greenroom::System;
-use greenroom::durable::InboxMessage;
+use greenroom::durable::{InboxMessage, ProjectionAction};
 use greenroom::saga::{SagaDefinition, SagaName, SagaSignal, Sagas, StepContext};
 use greenroom::testkit::MemoryNetwork;
 use greenroom::unstable::cluster::ClusterExt;
@@ -126,7 +126,9 @@ async fn restored_dump_keeps_its_states_and_its_pending_and_parked_rows_smoke() 
     node.expect_rows(0, &[1, 2, 3]).await;
     assert_eq!(node.rows(1).await, [7]);
 
+    // The read model is from the same dump.
     let table = node.lists.projection("table");
+    table.control(ProjectionAction::Resume).await.unwrap();
     table.wait_for(&0, TIMEOUT).await.unwrap();
     assert_eq!(server.query(SELECT_LISTS), "0|{1,2,3}\n1|{7}");
 

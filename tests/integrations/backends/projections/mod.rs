@@ -6,3 +6,4 @@ pub(crate) mod fixture;
 mod pooler;
 mod read_model;
 mod restores;
+mod states;
