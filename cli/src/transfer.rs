@@ -13,6 +13,8 @@ use serde_json::json;
 
 use crate::output::{Output, printable, table};
 
+const LEAVE_JOURNALS: &str = "transfer.leave_journals = true";
+
 #[derive(Args)]
 pub(crate) struct Export {
     /// The file to create
@@ -22,6 +24,9 @@ pub(crate) struct Export {
     /// The data directory of another voter, or a copy of it; repeat it to give a majority
     #[arg(long = "voter", value_name = "DIR")]
     voters: Vec<PathBuf>,
+    /// Go on without the journals of single nodes, which cannot be exported
+    #[arg(long)]
+    leave_journals: bool,
 }
 
 #[derive(Args)]
@@ -30,6 +35,9 @@ pub(crate) struct Import {
     file: PathBuf,
     #[command(flatten)]
     service: Service,
+    /// Go on without the journals that the new cluster cannot store
+    #[arg(long)]
+    leave_journals: bool,
 }
 
 #[derive(Args)]
@@ -62,11 +70,11 @@ impl Service {
 impl Export {
     pub(crate) async fn run(self, output: &Output) -> Result<()> {
         let progress = show_progress("exporting", output);
-        let summary = self
-            .service
-            .builder()
-            .export(&self.file, self.voters, progress)
-            .await?;
+        let mut builder = self.service.builder();
+        if self.leave_journals {
+            builder = builder.toml(LEAVE_JOURNALS);
+        }
+        let summary = builder.export(&self.file, self.voters, progress).await?;
 
         let title = format!("exported {}", self.file.display());
         let next = format!(
@@ -83,7 +91,11 @@ impl Export {
 impl Import {
     pub(crate) async fn run(self, output: &Output) -> Result<()> {
         let progress = show_progress("importing", output);
-        let summary = self.service.builder().import(&self.file, progress).await?;
+        let mut builder = self.service.builder();
+        if self.leave_journals {
+            builder = builder.toml(LEAVE_JOURNALS);
+        }
+        let summary = builder.import(&self.file, progress).await?;
 
         let title = format!("imported {}", self.file.display());
         let next =

@@ -18,8 +18,10 @@ impl ClusterBuilder {
     /// verifies that. It changes none of the cluster's data. `greenroom export` calls it.
     ///
     /// A single voter may lack the latest writes. So `other_voters` must have the data directories,
-    /// or copies of them, that form a majority with this node's. Check
-    /// [`left_behind`](Transfer::left_behind) in the result.
+    /// or copies of them, that form a majority with this node's.
+    ///
+    /// The journals of single nodes cannot be exported. If there are any, it fails unless the key
+    /// `transfer.leave_journals` is true, and then [lists](Transfer::left_behind) them.
     ///
     /// ```no_run
     /// # use greenroom::cluster::{Cluster, backup};
@@ -34,8 +36,8 @@ impl ClusterBuilder {
     /// # Errors
     ///
     /// Returns [`ClusterBackupError::Transfer`] if a node is running, the directories are no
-    /// majority, the data is damaged or not where the settings say, or `file` exists or cannot be
-    /// written.
+    /// majority, the data is damaged, not where the settings say or not all exportable, or `file`
+    /// exists or cannot be written.
     ///
     /// # Cancel safety
     ///
@@ -61,7 +63,8 @@ impl ClusterBuilder {
     /// # Errors
     ///
     /// Returns [`ClusterBackupError::Transfer`] if `file` is damaged, `cluster.id` is too low, or
-    /// the destination is not empty or fails. Nodes refuse what a failed or interrupted import has
+    /// the destination is not empty, fails, or cannot store a Paxos register of the export while
+    /// `transfer.leave_journals` is false. Nodes refuse what a failed or interrupted import has
     /// written, and the next import replaces it.
     ///
     /// # Cancel safety

@@ -106,16 +106,6 @@ async fn waiting_orders_move_between_stores_and_shard_counts() {
         let export = format!("export {} {config}", file(id));
         cli.fails(&export, &["in use", "stop all nodes"]).await;
 
-        if id == 1 {
-            // A cluster on etcd has no data directory, so only the database shows its nodes.
-            let diskless = cli
-                .clone()
-                .env("GREENROOM__ETCD__ENDPOINTS", "http://etcd:2379");
-            diskless
-                .fails(&export, &["connections named", "stop all nodes"])
-                .await;
-        }
-
         node.process.child.kill();
         let state = || files(&project.join(id.to_string()));
         let before = state();
@@ -369,13 +359,10 @@ async fn read_model_that_is_ahead_of_its_cursors_gets_each_event_once() {
               WHERE key = '\x00'::bytea || 'ticks' AND shard % 2 = 0 AND get_byte(value, 1) > 0",
         );
 
-        let exported = cli
-            .json(&format!(
-                "export {}/{}.export {config}",
-                dir.display(),
-                id + 1
-            ))
+        let export = format!("export {}/{}.export {config}", dir.display(), id + 1);
+        cli.fails(&export, &["greenroom_journal", "--leave-journals"])
             .await;
+        let exported = cli.json(&format!("{export} --leave-journals")).await;
         assert_contains(&exported["left_behind"].to_string(), &["greenroom_journal"]);
     }
 }

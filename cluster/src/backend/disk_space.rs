@@ -25,6 +25,9 @@ const MIN_INTERVAL: Duration = Duration::from_millis(10);
 /// The alarm must be renewed this often.
 const MAX_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A snapshot, and so a backup, can have 64 GiB. The rest is for the work in progress.
+const MAX_STORE_SIZE: u64 = 60 * GIB;
+
 /// The disk with the replicas of a node.
 #[derive(Clone)]
 pub(super) struct DiskSpace {
@@ -37,6 +40,27 @@ struct Measurement {
     capacity: u64,
     available: u64,
     reserve: u64,
+}
+
+impl Measurement {
+    /// Returns why the store of `node`, whose tables have `store_size` bytes, must not grow.
+    fn alarm(&self, node: &str, store_size: Option<u64>) -> Option<String> {
+        if self.available < self.reserve {
+            let available = ByteSize(self.available);
+            let reserve = ByteSize(self.reserve);
+            return Some(format!(
+                "the disk of node {node} has {available} free, which is less than `disk.reserve` \
+                 ({reserve})"
+            ));
+        }
+
+        let size = ByteSize(store_size.filter(|size| *size > MAX_STORE_SIZE)?);
+        let limit = ByteSize(MAX_STORE_SIZE);
+        Some(format!(
+            "the embedded store of node {node} has {size}, and its limit is {limit}; delete \
+             entities, or move to PostgreSQL with `greenroom export`"
+        ))
+    }
 }
 
 impl DiskSpace {
@@ -78,21 +102,21 @@ impl DiskSpace {
         loop {
             let mut interval = MAX_INTERVAL;
             match self.measure().await {
-                Ok(space) if space.available < space.reserve => {
-                    let available = ByteSize(space.available);
-                    let reserve = ByteSize(space.reserve);
-                    let reason = format!(
-                        "the disk of node {node} has {available} free, which is less than \
-                         `disk.reserve` ({reserve})"
-                    );
-
-                    // Without a quorum nothing is written anyway, and readiness reports that.
-                    let _ = store.raise_space_alarm(&reason).await;
-                }
                 Ok(space) => {
-                    let room = (space.available - space.reserve).min(FASTEST_GROWTH);
-                    let time = Duration::from_secs_f64(room as f64 / FASTEST_GROWTH as f64);
-                    interval = time.clamp(MIN_INTERVAL, MAX_INTERVAL);
+                    // On most disks, this saves a request to the replica.
+                    let mut store_size = None;
+                    if space.capacity.saturating_sub(space.available) > MAX_STORE_SIZE {
+                        store_size = store.size_of_tables().await;
+                    }
+
+                    if let Some(reason) = space.alarm(node, store_size) {
+                        // Without a quorum nothing is written anyway, and readiness reports that.
+                        let _ = store.raise_space_alarm(&reason).await;
+                    } else {
+                        let room = (space.available - space.reserve).min(FASTEST_GROWTH);
+                        let time = Duration::from_secs_f64(room as f64 / FASTEST_GROWTH as f64);
+                        interval = time.clamp(MIN_INTERVAL, MAX_INTERVAL);
+                    }
                 }
                 Err(error) if warnings.admit().is_some() => {
                     let directory = self.directory.display();
@@ -128,5 +152,26 @@ impl Statistics for DiskSpace {
                 space.reserve,
             ),
         ])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn growth_is_refused_before_the_disk_or_a_snapshot_is_full() {
+        let alarm = |available, store_size| {
+            let space = Measurement {
+                capacity: 200 * GIB,
+                available,
+                reserve: 2 * GIB,
+            };
+            space.alarm("ann", store_size).unwrap_or_default()
+        };
+
+        assert_eq!(alarm(2 * GIB, Some(MAX_STORE_SIZE)), "");
+        assert!(alarm(GIB, None).contains("`disk.reserve`"));
+        assert!(alarm(100 * GIB, Some(61 * GIB)).contains("its limit is 60.0 GiB"));
     }
 }

@@ -25,7 +25,7 @@ use tokio::sync::SetOnce;
 use tokio::time::{Instant, timeout};
 
 use super::data_log::{DataLog, ShardLog};
-use super::providers::{Logs, Providers, no_logs};
+use super::providers::{Data, Logs, Providers, no_logs};
 use super::raft::split_detector;
 use crate::config::{BackendKind, Config};
 use crate::error::ClusterError;
@@ -148,6 +148,10 @@ impl Providers {
             BackendKind::Postgres => return Ok(()),
             BackendKind::Raft => {
                 let proxy = self.start_data_log(LogId::Events, shards).await?;
+                if let (Logs::Raft(raft), Data::Embedded) = (&self.logs, &self.data) {
+                    raft.start_purger(&proxy);
+                }
+
                 ReplicatedEntityStore::start(&self.local.system, &proxy)
                     .await
                     .map_err(|error| ClusterError::start("the entity store", error))?

@@ -19,6 +19,8 @@ use greenroom_protocols::replicated_log::NodeName;
 use tempfile::{NamedTempFile, TempDir};
 
 use super::data_location::{self, EMBEDDED};
+#[cfg(all(feature = "etcd", feature = "postgres"))]
+use super::etcd::EtcdTransfer;
 use super::storage::{
     self, CLUSTER_ID, CLUSTER_NAME, LOCAL_DIR, NODE_NAME, REPLICATED_DIR, SHARD_COUNT,
 };
@@ -40,6 +42,10 @@ const ALL_RECORDS: std::ops::RangeInclusive<RecordKey> = RecordKey {
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 const FILE_EXISTS: &str = "the file exists; delete it, or choose another name";
+
+#[cfg(not(all(feature = "etcd", feature = "postgres")))]
+const NO_ETCD: &str = "the logs in etcd need the Cargo features `etcd` and `postgres`; install the \
+                       command with `cargo install greenroom-cli --features etcd`";
 
 type Progress<'a> = &'a dyn Fn(TransferProgress<'_>);
 
@@ -77,6 +83,7 @@ pub(crate) fn export(
             data_location::JOURNAL,
             data_location::RECORD,
         ],
+        leaves_journals: config.leaves_journals,
         #[cfg(feature = "postgres")]
         databases: super::postgres::list(config)?,
         ..Export::default()
@@ -84,10 +91,10 @@ pub(crate) fn export(
 
     let mut voters = Vec::new();
     match config.backend() {
-        BackendKind::Etcd => {
-            let logs = "the locks and replicated logs in etcd".to_owned();
-            export.left_behind.push(logs);
-        }
+        #[cfg(all(feature = "etcd", feature = "postgres"))]
+        BackendKind::Etcd => EtcdTransfer::new(config)?.read(&mut export)?,
+        #[cfg(not(all(feature = "etcd", feature = "postgres")))]
+        BackendKind::Etcd => return Err(NO_ETCD.into()),
         BackendKind::Postgres => {}
         BackendKind::Raft | BackendKind::ElectionOnly => {
             for directory in [&config.data_dir].into_iter().chain(other_voters) {
@@ -233,6 +240,7 @@ pub(crate) fn import(
             (CLUSTER_ID, config.cluster_id.to_string()),
             (SHARD_COUNT, shard_count.to_string()),
         ],
+        leaves_journals: config.leaves_journals,
         #[cfg(feature = "postgres")]
         databases: super::postgres::list(config)?,
         #[cfg(feature = "postgres")]
@@ -240,19 +248,21 @@ pub(crate) fn import(
         ..Import::default()
     };
 
-    if config.backend() == BackendKind::Postgres {
-        let staging = &mut MemoryStorage::with_disk(&MemoryDisk::default());
-        return import.run(&mut file, &node, staging, progress);
+    if config.etcd.is_enabled() {
+        #[cfg(not(all(feature = "etcd", feature = "postgres")))]
+        return Err(NO_ETCD.into());
+
+        #[cfg(all(feature = "etcd", feature = "postgres"))]
+        {
+            let etcd = EtcdTransfer::new(config)?;
+            etcd.check_unused()?;
+            import.log_store = Some(Box::new(etcd));
+        }
     }
 
-    if config.etcd.is_enabled() {
-        let discarded = &mut MemoryStorage::with_disk(&MemoryDisk::default());
-        let mut summary = import.run(&mut file, &node, discarded, progress)?;
-        let describe = |name| format!("the log {name:?}, which cannot be imported into etcd");
-        summary
-            .left_behind
-            .extend(summary.journals.drain(..).map(describe));
-        return Ok(summary);
+    if config.etcd.is_enabled() || config.backend() == BackendKind::Postgres {
+        let staging = &mut MemoryStorage::with_disk(&MemoryDisk::default());
+        return import.run(&mut file, &node, staging, progress);
     }
 
     if !config.uses_postgres() {

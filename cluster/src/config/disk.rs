@@ -16,6 +16,7 @@ pub(crate) struct DiskConfig {
     pub(super) reserve: Option<u64>,
     pub(crate) verify_rate: NonZeroU64,
     pub(crate) verify_interval: Duration,
+    pub(crate) purge_interval: Duration,
 }
 
 impl Default for DiskConfig {
@@ -24,6 +25,8 @@ impl Default for DiskConfig {
             reserve: None,
             verify_rate: const { NonZeroU64::new(4 * MIB).expect("it is not zero") },
             verify_interval: Duration::from_secs(60),
+            // Deleted data is gone within a day, and no table is rewritten more than twice in it.
+            purge_interval: Duration::from_hours(12),
         }
     }
 }

@@ -92,6 +92,10 @@ document! {
         reserve: Size => disk.reserve = |Size(bytes)| Ok(bytes),
         verify_rate: Size => disk.verify_rate = Size::above_zero,
         verify_interval: HumanDuration => disk.verify_interval = duration,
+        purge_interval: HumanDuration => disk.purge_interval = duration,
+    }
+    transfer: TransferSection {
+        leave_journals: bool => leaves_journals = Ok,
     }
     memory: MemorySection {
         budget: Size => memory.budget = memory::budget,

@@ -77,6 +77,8 @@ pub(crate) struct Config {
     pub(crate) advertise: Option<String>,
     pub(crate) data_dir: PathBuf,
     pub(crate) disk: DiskConfig,
+    /// Whether an export or an import may go on without the journals that it cannot move.
+    pub(crate) leaves_journals: bool,
     pub(crate) memory: MemoryConfig,
     pub(crate) insecure: bool,
     pub(crate) tls: TlsConfig,
@@ -123,6 +125,7 @@ impl Default for Config {
             advertise: None,
             data_dir: DEFAULT_DATA_DIR.into(),
             disk: DiskConfig::default(),
+            leaves_journals: false,
             memory: MemoryConfig::default(),
             insecure: false,
             tls: TlsConfig::default(),

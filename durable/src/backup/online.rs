@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::pin::pin;
 
 use futures::future::BoxFuture;
-use greenroom_protocols::internal::{Page, Scan, SnapshotBackup};
+use greenroom_protocols::internal::{Page, Scan, SnapshotBackup, Substitute};
 use greenroom_protocols::journal::private_files::{IfExists, PartialFile};
 use greenroom_protocols::journal::{JournalError, JournalStore, StorageError, WriteOp};
 use greenroom_resilience::logging;
@@ -23,6 +23,8 @@ struct Chunks<'a> {
     scan: Option<Scan>,
     /// `None` if the storage has no files besides its journals, or once they are copied.
     snapshots: Option<SnapshotBackup>,
+    /// The journals whose substitutes are not complete yet, by name.
+    substitutes: Vec<(String, Box<dyn Substitute>)>,
     encoder: Encoder,
     /// `None` after the last chunk.
     current_logs: Option<BTreeSet<String>>,
@@ -32,10 +34,13 @@ impl<'a> Chunks<'a> {
     /// Waits until the running logs in `journals` have caught up with their leaders.
     async fn begin(journals: &'a JournalStore) -> Result<Self, BackupError> {
         let mut current_logs = BTreeSet::new();
+        let mut substitutes = Vec::new();
         for (journal, barrier) in journals.barriers() {
             let journal = journal.to_string();
-            if let Err(source) = barrier().await {
-                return Err(BackupError::LogUnavailable { journal, source });
+            match barrier().await {
+                Ok(Some(substitute)) => substitutes.push((journal.clone(), substitute)),
+                Ok(None) => {}
+                Err(source) => return Err(BackupError::LogUnavailable { journal, source }),
             }
             current_logs.insert(journal);
         }
@@ -44,6 +49,7 @@ impl<'a> Chunks<'a> {
             journals,
             scan: Some(Scan::default()),
             snapshots: journals.directory().map(SnapshotBackup::begin),
+            substitutes,
             encoder: Encoder::new(),
             current_logs: Some(current_logs),
         })
@@ -67,7 +73,7 @@ impl<'a> Chunks<'a> {
 
     async fn next_ops(&mut self) -> Result<Option<Vec<WriteOp>>, BackupError> {
         if let Some(scan) = self.scan.take() {
-            let ops = match self.journals.scan(&scan).await? {
+            let mut ops = match self.journals.scan(&scan).await? {
                 Page::More(ops) => {
                     self.scan = Some(scan);
                     ops
@@ -75,6 +81,10 @@ impl<'a> Chunks<'a> {
                 Page::Last(ops) => ops,
                 Page::Overrun => return Err(BackupError::TooSlow),
             };
+
+            for (_, substitute) in &self.substitutes {
+                ops.retain(|op| !matches!(op, WriteOp::Put(key, _) if substitute.replaces(*key)));
+            }
 
             if let Some(snapshots) = &mut self.snapshots {
                 for op in &ops {
@@ -86,7 +96,7 @@ impl<'a> Chunks<'a> {
         }
 
         let Some(mut snapshots) = self.snapshots.take() else {
-            return Ok(None);
+            return self.next_substituted().await;
         };
 
         let read_page = move || snapshots.next_page().map(|ops| (ops, snapshots));
@@ -96,6 +106,22 @@ impl<'a> Chunks<'a> {
             .map_err(|error| JournalError::from(StorageError::from_error(error)))?;
         if !ops.is_empty() {
             self.snapshots = Some(snapshots);
+        }
+
+        Ok(Some(ops))
+    }
+
+    async fn next_substituted(&mut self) -> Result<Option<Vec<WriteOp>>, BackupError> {
+        let Some((journal, mut substitute)) = self.substitutes.pop() else {
+            return Ok(None);
+        };
+
+        let ops = substitute.next_page().await.map_err(|error| {
+            let reason = format!("cannot copy the state of the log {journal:?}: {error:#}");
+            JournalError::from(StorageError::new(reason))
+        })?;
+        if !ops.is_empty() {
+            self.substitutes.push((journal, substitute));
         }
 
         Ok(Some(ops))

@@ -18,6 +18,7 @@ mod disk_map;
 #[cfg(feature = "postgres")]
 mod postgres;
 pub(crate) mod provenance;
+mod purger;
 pub(crate) mod record_kind;
 pub(crate) mod records;
 mod replicated;
@@ -46,6 +47,8 @@ pub(crate) use disk_map::encode;
 pub use postgres::PostgresEntityStore;
 #[cfg(feature = "postgres")]
 pub(crate) use postgres::bulk::BulkDatabases;
+#[doc(hidden)] // For `greenroom-cluster`.
+pub use purger::Purger;
 pub use replicated::ReplicatedEntityStore;
 pub use replicated_state::{EntityStoreCommand, EntityStoreState};
 

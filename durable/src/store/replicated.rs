@@ -5,10 +5,10 @@ use std::sync::{Arc, Weak};
 
 use futures::future::BoxFuture;
 use greenroom::{SpawnError, System};
-use greenroom_protocols::internal::{MAX_RESIDENT_BYTES, Query};
+use greenroom_protocols::internal::{MAX_RESIDENT_BYTES, Query, SnapshotFile};
 use greenroom_protocols::journal::StorageError;
 use greenroom_protocols::replicated_log::{
-    LogProxy, ProposeError, ReplicatedLog, ReplicatedLogExt,
+    LogProxy, ProposeError, ReplicatedLog, ReplicatedLogExt, StateMachine,
 };
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -87,6 +87,15 @@ impl ReplicatedEntityStore {
     /// If cancelled, the alarm may or may not be raised.
     pub async fn raise_space_alarm(&self, reason: &str) -> Result<(), StorageError> {
         self.raise_space_alarm_boxed(reason).await
+    }
+
+    /// Returns the size of the tables of this node's replica in bytes, if it has one that runs.
+    #[doc(hidden)]
+    pub fn size_of_tables(&self) -> BoxFuture<'_, Option<u64>> {
+        Box::pin(async {
+            let files = self.0.log.replica()?.read_local(StateMachine::files).await;
+            Some(files.ok()?.iter().map(SnapshotFile::length).sum())
+        })
     }
 
     fn raise_space_alarm_boxed<'a>(

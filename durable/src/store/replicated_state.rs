@@ -77,6 +77,8 @@ pub(super) enum Command<'a> {
     Claim(&'a str, u32, Vec<(u32, Owner)>),
     Write(#[serde(borrow)] Vec<Operation<'a>>),
     Alarm(#[serde(borrow)] AlarmChange<'a>),
+    /// Writes the buffered changes to the tables, where a purge finds what they override.
+    Flush,
 }
 
 /// A part of the writes of one call. They are one list, which saves allocations for each write.
@@ -296,6 +298,10 @@ impl EntityStoreState {
             .collect()
     }
 
+    pub(super) const fn maps(&self) -> [&DiskMap; 2] {
+        [&self.transient, &self.lasting]
+    }
+
     fn check_maps(&self) -> io::Result<()> {
         self.transient.check()?;
         self.lasting.check()
@@ -505,6 +511,7 @@ impl StateMachine for EntityStoreState {
 
     const VERSION: u32 = FORMAT;
     const STATE_VERSION: u32 = FORMAT;
+    const HAS_BACKUP_FORK: bool = true;
 
     fn migrate(command: Stored<'_>) -> Result<Self::Command, CodecError> {
         unknown_format(command)
@@ -535,6 +542,13 @@ impl StateMachine for EntityStoreState {
             transient: self.transient.fork(),
             lasting: self.lasting.fork(),
         })
+    }
+
+    fn fork_for_backup(&self) -> Option<Self> {
+        let mut fork = self.fork()?;
+        fork.transient.omit_stale_values();
+        fork.lasting.omit_stale_values();
+        Some(fork)
     }
 
     fn write_snapshot(&self, writer: &mut SnapshotWriter<'_>) -> Result<(), CodecError> {
@@ -569,6 +583,11 @@ impl StateMachine for EntityStoreState {
             Command::Write(operations) => self.write(&operations),
             Command::Alarm(change) => {
                 self.change_alarm(&change);
+                Vec::new()
+            }
+            Command::Flush => {
+                self.transient.flush_overrides();
+                self.lasting.flush_overrides();
                 Vec::new()
             }
         };

@@ -45,6 +45,8 @@ pub(super) enum WriterMsg {
     Flush,
     /// Lets the storage reclaim space, unless a pending write will.
     Reclaim,
+    /// Purges the storage, and reports when that is complete.
+    Purge(oneshot::Sender<Result<(), StorageError>>),
     Read {
         keys: RangeInclusive<RecordKey>,
         max_bytes: usize,
@@ -67,6 +69,7 @@ pub(super) struct GroupCommitWriter<S> {
     pending_ops: Vec<WriteOp>,
     pending_bytes: usize,
     waiters: Vec<WriteWaiter>,
+    purge_waiters: Vec<oneshot::Sender<Result<(), StorageError>>>,
     /// Whether a [`WriterMsg::Reclaim`] is in the mailbox.
     reclaim_pending: bool,
     /// The first write error. It fails all later writes, because the content of the storage is then
@@ -83,6 +86,7 @@ impl<S: Storage> GroupCommitWriter<S> {
             pending_ops: Vec::new(),
             pending_bytes: 0,
             waiters: Vec::new(),
+            purge_waiters: Vec::new(),
             reclaim_pending: false,
             failure: None,
             scans: Scans::new(),
@@ -125,6 +129,11 @@ impl<S: Storage> GroupCommitWriter<S> {
 
     fn commit(&mut self, ops: Vec<WriteOp>, ctx: &Context<Self>) {
         self.failure = self.storage.write(ops).err();
+        self.after_change(ctx);
+    }
+
+    /// Reports a failure of the storage, or else keeps it reclaiming space.
+    fn after_change(&mut self, ctx: &Context<Self>) {
         if let Some(error) = &self.failure {
             ctx.system().fail(JournalError::from(error.clone()));
         } else if !self.reclaim_pending && self.storage.has_garbage() {
@@ -132,6 +141,12 @@ impl<S: Storage> GroupCommitWriter<S> {
             let myself = ctx.myself();
             self.reclaim_pending =
                 !myself.is_stopped() && myself.try_tell(WriterMsg::Reclaim).is_ok();
+        }
+
+        if self.failure.is_some() || !self.storage.is_purging() {
+            for waiter in self.purge_waiters.drain(..) {
+                drop(waiter.send(self.failure.clone().map_or(Ok(()), Err)));
+            }
         }
     }
 
@@ -213,6 +228,17 @@ impl<S: Storage> Actor for GroupCommitWriter<S> {
                 if self.failure.is_none() && self.pending_ops.is_empty() {
                     self.commit(Vec::new(), ctx);
                 }
+            }
+            WriterMsg::Purge(waiter) => {
+                self.flush(ctx).await?;
+                if let Some(failure) = self.failure.clone() {
+                    drop(waiter.send(Err(failure)));
+                    return Ok(());
+                }
+
+                self.purge_waiters.push(waiter);
+                self.failure = self.storage.begin_purge().err();
+                self.after_change(ctx);
             }
             WriterMsg::Read {
                 keys,

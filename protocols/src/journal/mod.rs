@@ -23,6 +23,7 @@
 //!
 //! The guide is `docs/protocols/journal.md` in the repository.
 
+pub(crate) mod barrier;
 mod checkpointed_log;
 #[cfg(feature = "testkit")]
 mod conformance;

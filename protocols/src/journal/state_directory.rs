@@ -23,7 +23,9 @@ impl StateDirectory {
         Arc::new(Self { path, retained })
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn path(&self) -> &Path {
         &self.path
     }
 

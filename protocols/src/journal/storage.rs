@@ -157,6 +157,22 @@ pub trait Storage: Send + 'static {
         false
     }
 
+    /// Begins to remove the bytes of all records that have been deleted or replaced so far. Later
+    /// writes continue that, and there is [garbage](Self::has_garbage) until it is complete.
+    /// Default: does nothing.
+    ///
+    /// # Errors
+    ///
+    /// As for [`write`](Self::write).
+    fn begin_purge(&mut self) -> Result<(), StorageError> {
+        Ok(())
+    }
+
+    /// Returns whether a [purge](Self::begin_purge) is incomplete. Default: `false`.
+    fn is_purging(&self) -> bool {
+        false
+    }
+
     /// Returns how long a write of a simulated storage takes on tokio's clock. The journal waits
     /// half of that time before it calls [`write`](Self::write), and the rest afterwards, so a
     /// crash can lose a write or only its acknowledgment. Default: zero.

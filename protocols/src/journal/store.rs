@@ -13,12 +13,13 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use greenroom::supervision::RestartType;
-use greenroom::{Actor, ActorRef, Failure, Reply, SpawnError, System};
+use greenroom::{Actor, ActorRef, Reply, SpawnError, System};
 use greenroom_resilience::deadline;
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::oneshot;
 
+use super::barrier::Barrier;
 use super::group_commit::{GroupCommitWriter, WriteCompleted, WriteTiming, WriteWaiter, WriterMsg};
 use super::record_format::{CorruptRecord, append_trailer, verify_and_strip_trailer};
 use super::scan::{Page, Scan};
@@ -70,9 +71,6 @@ pub struct JournalStore {
 
 /// The owners of the journals that are claimed in this process.
 type Claims = Arc<Mutex<BTreeMap<u64, Weak<str>>>>;
-
-/// A function that waits until a replica's journal has every write that its log has acknowledged.
-pub(crate) type Barrier = Arc<dyn Fn() -> BoxFuture<'static, Result<(), Failure>> + Send + Sync>;
 
 /// The barriers of the replicas that were started in this process, by journal name.
 type Barriers = Arc<Mutex<BTreeMap<Arc<str>, Barrier>>>;
@@ -225,6 +223,18 @@ impl JournalStore {
 
         // With a full mailbox, other writes follow anyway.
         _ = self.writer.try_tell(write);
+    }
+
+    /// Waits until the files of the storage no longer have the bytes of any record that has been
+    /// deleted or replaced so far. That copies all other records once.
+    #[doc(hidden)]
+    pub async fn purge(&self) -> Result<(), JournalError> {
+        let (sender, receiver) = oneshot::channel();
+        let request = self.writer.tell(WriterMsg::Purge(sender));
+        let sent = request.timeout(STORAGE_TIMEOUT).await;
+        sent.map_err(|_| JournalError::Closed)?;
+
+        PendingWrite(receiver).await
     }
 
     /// Returns the barriers that a backup must pass, with the names of their journals.
@@ -414,6 +424,10 @@ impl Journal {
     /// Returns the cluster ID under which this claimed journal was last restored, or 0.
     pub(crate) const fn cluster_id(&self) -> u8 {
         self.cluster_id
+    }
+
+    pub(crate) const fn id(&self) -> u64 {
+        self.id
     }
 
     /// Returns whether the storage runs on a thread of its own, and therefore in real time.

@@ -43,6 +43,8 @@ pub(crate) trait AnyState: Any + Send {
 
     fn fork(&self) -> Option<Box<dyn AnyState>>;
 
+    fn fork_for_backup(&self) -> Option<Box<dyn AnyState>>;
+
     /// Writes a snapshot of the state, and flushes `writer`.
     fn write(&self, writer: &mut SnapshotWriter<'_>) -> Result<(), CodecError>;
 }
@@ -73,6 +75,10 @@ impl<A: StateMachine> AnyState for A {
         Some(Box::new(StateMachine::fork(self)?))
     }
 
+    fn fork_for_backup(&self) -> Option<Box<dyn AnyState>> {
+        Some(Box::new(StateMachine::fork_for_backup(self)?))
+    }
+
     fn write(&self, writer: &mut SnapshotWriter<'_>) -> Result<(), CodecError> {
         self.write_snapshot(writer)?;
         writer.flush()
@@ -88,6 +94,7 @@ pub(crate) struct StateType {
     pub(super) check_command: fn(&[u8]) -> Result<(), CodecError>,
     pub(super) encode_response: fn(AnyValue) -> Result<Bytes, ProposeError>,
     pub(super) decode_response: fn(&[u8]) -> Result<AnyValue, ProposeError>,
+    pub(super) has_backup_fork: bool,
 }
 
 impl StateType {
@@ -98,6 +105,7 @@ impl StateType {
             check_command: |record| decode_command::<A>(record).map(drop),
             encode_response: |response| encode_response::<A>(&downcast(response)),
             decode_response: |record| Ok(Box::new(decode_response::<A>(record)?)),
+            has_backup_fork: A::HAS_BACKUP_FORK,
         }
     }
 }

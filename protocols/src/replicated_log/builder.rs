@@ -31,7 +31,7 @@ use super::handle::ReplicatedLog;
 use super::leader::lease::LeaderLease;
 use super::leader::resignation::resign_on_shutdown;
 use super::leader::tasks::KillOnDrop;
-use super::offline::recovery::set_backup_barrier;
+use super::raft::backup::set_backup_barrier;
 use super::raft::bootstrap::{BootstrapResponder, IfMissing, bootstrap};
 use super::raft::handle::RaftHandle;
 use super::raft::heartbeats::SharedHeartbeats;
@@ -58,7 +58,7 @@ use super::snapshot::store::SnapshotStore;
 use super::state_machine::StateMachine;
 use crate::actor_factory::once;
 use crate::host::{Driver, DriverMsg};
-use crate::journal::Journal;
+use crate::journal::{Journal, token_floor};
 
 /// The capacity of a replica's mailbox. When it is full, clients wait.
 const MAILBOX_CAPACITY: usize = 16 << 10;
@@ -86,6 +86,7 @@ struct ReplicaOptions {
     disk_reserve: u64,
     learner_timeout: Option<Duration>,
     if_missing: IfMissing,
+    cluster_id: u8,
     #[cfg(feature = "testkit")]
     on_apply: Option<ApplyObserver>,
 }
@@ -129,6 +130,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             disk_reserve: 0,
             learner_timeout: None,
             if_missing: IfMissing::Create,
+            cluster_id: 0,
             #[cfg(feature = "testkit")]
             on_apply: None,
         };
@@ -256,6 +258,14 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         self
     }
 
+    /// Sets the `id` of a recovered cluster. If the log is new, it then issues only fencing
+    /// tokens above those of earlier clusters, which may have had a log that their backup lacks.
+    /// It must be the same on all initial members. Default: 0.
+    pub fn cluster_id(mut self, id: u8) -> Self {
+        self.options.cluster_id = id;
+        self
+    }
+
     /// Sends the heartbeats of this log together with those of other logs while it is idle. It
     /// takes effect once all replicas do so. Default: the log sends its own.
     ///
@@ -354,7 +364,12 @@ impl ReplicaOptions {
                 // the node's generation.
                 let journal_id = system.random() ^ self.transport.node.generation().number();
                 let local = ReplicaJournal::load_or_create_id(&journal, node, journal_id).await?;
-                let state = self.bootstrap(system, local, &resolver).await?;
+                let mut state = self.bootstrap(system, local, &resolver).await?;
+
+                // A replica that joins takes the term of the group, whose log may be older.
+                if state.configuration.kind_of(&state.replica).is_some() {
+                    state.hard_state.term = token_floor(self.cluster_id);
+                }
                 ReplicaJournal::create(journal.clone(), &self.name, state).await?
             }
         };
@@ -371,7 +386,7 @@ impl ReplicaOptions {
             self.spawn_replica(system, recovered, store, resolver)
                 .await?,
         );
-        set_backup_barrier(&journal, Arc::clone(&raft));
+        set_backup_barrier(&journal, Arc::clone(&raft), state_type);
 
         let log: Arc<dyn AnyBackend> = raft;
         resign_on_shutdown(system, &log);

@@ -91,6 +91,11 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// The schema version of the state and of responses, which sessions cache in it. Default: 1.
     const STATE_VERSION: u32 = 1;
 
+    /// Whether a backup has a snapshot of [`fork_for_backup`](Self::fork_for_backup) instead of the
+    /// replica's entries and snapshots, which can hold what the state has deleted.
+    #[doc(hidden)]
+    const HAS_BACKUP_FORK: bool = false;
+
     /// Applies a committed `command` and returns its response.
     fn apply(&mut self, command: Self::Command) -> Self::Response;
 
@@ -143,6 +148,12 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// its data. The snapshot is then written from the copy, while the replica applies commands.
     /// Default: `None`.
     fn fork(&self) -> Option<Self> {
+        None
+    }
+
+    /// Returns a fork whose snapshot has nothing that the state has deleted, and links no files.
+    #[doc(hidden)]
+    fn fork_for_backup(&self) -> Option<Self> {
         None
     }
 

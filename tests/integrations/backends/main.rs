@@ -50,6 +50,8 @@ mod systems;
 mod takeover;
 mod traces;
 #[cfg(unix)]
+mod transfers;
+#[cfg(unix)]
 mod variables;
 #[cfg(unix)]
 mod views;

@@ -23,5 +23,9 @@ mod session;
 mod settings;
 mod store;
 mod system_key;
+#[cfg(feature = "postgres")]
+mod transfer;
 
 pub(super) use session::{has_data_of, join};
+#[cfg(feature = "postgres")]
+pub(super) use transfer::EtcdTransfer;

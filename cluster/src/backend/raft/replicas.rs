@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use greenroom::Failure;
+use greenroom_durable::store::{EntityStoreState, Purger};
 use greenroom_protocols::Membership;
 use greenroom_protocols::journal::JournalStore;
 use greenroom_protocols::replicated_log::{
-    MemberKind, NodeName, RaftConfig, ReplicatedLog, ReplicatedLogBuilder, ReplicatedLogExt,
-    SharedHeartbeats, StartError, StateMachine, has_replica,
+    LogProxy, MemberKind, NodeName, RaftConfig, ReplicatedLog, ReplicatedLogBuilder,
+    ReplicatedLogExt, SharedHeartbeats, StartError, StateMachine, has_replica,
 };
 use greenroom_resilience::logging;
 use tokio::sync::SetOnce;
@@ -45,8 +46,7 @@ pub(crate) struct Raft {
     pub(crate) discovery: Option<Arc<Discovery>>,
     /// Replaces the voters of the topology if `cluster.expected_voters` is set.
     pub(crate) voter_tracker: Option<Arc<VoterTracker>>,
-    /// Whether the cluster continues from a backup or from a survivor of another one.
-    is_recovered: bool,
+    cluster_id: u8,
     must_exist: bool,
     /// Set once the replica of [`LogId::Shards`] has started with the listed voters.
     has_joined: SetOnce<()>,
@@ -76,7 +76,7 @@ impl Raft {
             monitor: config.monitor.clone(),
             discovery: None,
             voter_tracker: None,
-            is_recovered: config.cluster_id > 0,
+            cluster_id: config.cluster_id,
             must_exist: config.must_exist,
             has_joined: SetOnce::new(),
         })
@@ -108,11 +108,37 @@ impl Raft {
         discovery.start(local, membership).await
     }
 
+    /// Returns whether the cluster continues from a backup or from a survivor of another one.
+    const fn is_recovered(&self) -> bool {
+        self.cluster_id > 0
+    }
+
+    /// Starts to purge deleted data from this node's replica of the entities' `log`.
+    pub(crate) fn start_purger(&self, log: &LogProxy<EntityStoreState>) {
+        let local = &self.local;
+        let name = LogId::Events.name();
+        let interval = self.disk.purge_interval;
+        let purger = Purger::new(
+            &local.system,
+            log,
+            &self.store,
+            name,
+            interval,
+            self.disk_reserve,
+        );
+
+        local
+            .registry
+            .inspect(|inspector| inspector.statistics("data_dir", &purger));
+        local.tasks.spawn("purge", purger.run());
+    }
+
     fn builder<A: StateMachine>(&self, id: LogId<'_>) -> ReplicatedLogBuilder<A> {
         let builder = ReplicatedLog::builder(&self.local.node, id.name())
             .config(self.config.clone())
             .verification(self.disk.verify_rate, self.disk.verify_interval)
             .disk_reserve(self.disk_reserve)
+            .cluster_id(self.cluster_id)
             .share_heartbeats(&self.heartbeats);
 
         #[cfg(feature = "testkit")]
@@ -143,7 +169,7 @@ impl Raft {
         }
 
         // Every backup has the log, and an empty one in its place would show empty entities.
-        if self.is_recovered {
+        if self.is_recovered() {
             builder = builder.join_only();
         }
 
@@ -162,7 +188,7 @@ impl Raft {
 
         if let Some(tracker) = &self.voter_tracker {
             builder = tracker.with_addresses(builder);
-        } else if self.is_recovered && id == LogId::Shards {
+        } else if self.is_recovered() && id == LogId::Shards {
             // Starting over without the recovered data would issue fencing tokens a second time.
             builder = builder.join_only();
         } else if self.must_exist && id == LogId::Shards {
@@ -228,7 +254,7 @@ impl Raft {
                     .collect()
             } else {
                 // A log may be new, but can be created only once the existing data is found.
-                if (self.is_recovered || self.must_exist) && id != LogId::Shards {
+                if (self.is_recovered() || self.must_exist) && id != LogId::Shards {
                     self.has_joined.wait().await;
                 }
 

@@ -5,12 +5,16 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use greenroom::Failure;
+#[cfg(feature = "postgres")]
+use greenroom_protocols::internal::ExportedLog;
 use greenroom_protocols::internal::{OfflineStore, StoppedReplica};
+#[cfg(feature = "postgres")]
+use greenroom_protocols::journal::{MemoryDisk, MemoryStorage};
 use greenroom_protocols::journal::{RecordKey, Storage};
 #[cfg(feature = "postgres")]
 use greenroom_protocols::postgres::{Postgres, ShardRange};
 
-use super::file::{Frame, Progress, Start, Tally, Writer};
+use super::file::{Frame, Progress, Start, Tally, Writer, check_complete};
 #[cfg(feature = "postgres")]
 use crate::store::BulkDatabases;
 use crate::store::bulk::BulkRead;
@@ -31,6 +35,8 @@ pub struct Export {
     pub omitted: Vec<&'static str>,
     /// A description of other data that the caller has found.
     pub left_behind: Vec<String>,
+    /// Whether the export may lack the journals that cannot be moved.
+    pub leaves_journals: bool,
     /// A directory for temporary files.
     pub scratch: PathBuf,
     /// The databases that have the entities instead of the log, in the order of their shards.
@@ -39,6 +45,9 @@ pub struct Export {
     /// The ID that the databases must have, if it is known.
     #[cfg(feature = "postgres")]
     pub store_id: Option<String>,
+    /// The logs that the caller has read from etcd.
+    #[cfg(feature = "postgres")]
+    pub logs: Vec<ExportedLog>,
 }
 
 /// A journal to copy.
@@ -54,7 +63,7 @@ impl Export {
     ///
     /// # Errors
     ///
-    /// Fails if the data is damaged, in use, or possibly out of date.
+    /// Fails if the data is damaged, in use, possibly out of date, or cannot all be moved.
     pub fn run(
         self,
         voters: &mut [impl Storage],
@@ -80,7 +89,24 @@ impl Export {
                 BulkDatabases::export(&self.databases, last.end(), self.store_id.clone())?;
             self.cluster_id = source.cluster_id()?.unwrap_or(self.cluster_id);
 
-            self.write_journals(voters, &source.other_data()?, writer)?;
+            if source.has_journals()? {
+                let journals = "the journals of single nodes, in the table greenroom_journal";
+                self.left_behind.push(journals.to_owned());
+            }
+
+            self.logs.extend(source.logs()?);
+            if voters.is_empty() {
+                self.write_external_logs(writer)?;
+            } else if let Some(log) = self.logs.first() {
+                return Err(Failure::message(format!(
+                    "the database has the log {:?}, so its cluster has not always run on these \
+                     voters; export with the old configuration",
+                    log.name
+                )));
+            } else {
+                self.write_journals(voters, writer)?;
+            }
+
             self.write_types(&mut source, writer, progress)?;
             source.check_unchanged(&self.databases)?;
             return writer.push(&Frame::End);
@@ -90,9 +116,32 @@ impl Export {
             .ok_or("this node stores no entities; export on a voter")?;
         let mut source: EntityStoreState = replica.load(&mut voters[voter], &self.scratch)?;
 
-        self.write_journals(voters, &[], writer)?;
+        self.write_journals(voters, writer)?;
         self.write_types(&mut source, writer, progress)?;
         writer.push(&Frame::End)
+    }
+
+    /// Writes the logs of a cluster without voters as the journals of a single one.
+    #[cfg(feature = "postgres")]
+    fn write_external_logs(&self, writer: &mut Writer<'_>) -> Result<(), Failure> {
+        let mut storage = MemoryStorage::with_disk(&MemoryDisk::default());
+        let mut voter = OfflineStore::open(&mut storage)?;
+
+        let mut names = std::collections::BTreeSet::new();
+        for log in &self.logs {
+            let name = &log.name;
+            if !names.insert(name) {
+                return Err(Failure::message(format!(
+                    "etcd and PostgreSQL both have the log {name:?}, because some nodes ran \
+                     without `postgres.url`; delete the keys of the one in etcd if it is obsolete"
+                )));
+            }
+
+            log.write(&mut voter, self.id)
+                .map_err(|error| format!("the log {name:?}: {error:#}"))?;
+        }
+
+        self.write_journals(&mut [voter], writer)
     }
 
     /// Returns the journals to copy by their IDs, and adds the others to `left_behind`.
@@ -141,11 +190,11 @@ impl Export {
     fn write_journals(
         &self,
         voters: &mut [OfflineStore<'_>],
-        left_behind: &[String],
         writer: &mut Writer<'_>,
     ) -> Result<(), Failure> {
-        let mut left_behind = [&self.left_behind, left_behind].concat();
+        let mut left_behind = self.left_behind.clone();
         let selected = self.select_journals(voters, &mut left_behind)?;
+        check_complete(&left_behind, self.leaves_journals)?;
 
         let mut journals: Vec<_> = selected
             .values()

@@ -41,8 +41,21 @@ pub struct Transfer {
     pub types: BTreeMap<String, TransferredType>,
     /// The names of the replicated logs and Paxos registers that were copied.
     pub journals: Vec<String>,
-    /// A description of each kind of data that was found, but is not moved.
+    /// A description of the journals that were not moved, as `transfer.leave_journals` allows.
     pub left_behind: Vec<String>,
+}
+
+/// Fails if there is data that cannot be moved, unless the operator has accepted that.
+pub(super) fn check_complete(left_behind: &[String], leaves_journals: bool) -> Result<(), Failure> {
+    if left_behind.is_empty() || leaves_journals {
+        return Ok(());
+    }
+
+    Err(Failure::message(format!(
+        "it would lack {}; to move the rest without that, pass `--leave-journals` or set \
+         `transfer.leave_journals = true`",
+        left_behind.join(", and ")
+    )))
 }
 
 /// The records of one entity type in a [`Transfer`].

@@ -38,6 +38,8 @@ pub struct Import {
     pub logs: Vec<&'static str>,
     /// The journals that record the node's settings, each with its owner.
     pub claims: Vec<(&'static str, String)>,
+    /// Whether the import may omit the journals that the new cluster cannot store.
+    pub leaves_journals: bool,
     /// A directory for temporary files, from which the storage can link them.
     pub scratch: PathBuf,
     /// The databases that get the entities instead of the log, in the order of their shards.
@@ -46,6 +48,23 @@ pub struct Import {
     /// The journal that records the databases, and the text before their ID in its owner.
     #[cfg(feature = "postgres")]
     pub database_claim: (&'static str, &'static str),
+    /// The store that gets the logs, if the new cluster runs on etcd.
+    #[cfg(feature = "postgres")]
+    pub log_store: Option<Box<dyn LogDestination>>,
+}
+
+/// A store for the logs of an import, other than the databases of the entities.
+#[cfg(feature = "postgres")]
+pub trait LogDestination: std::fmt::Debug {
+    /// Returns whether the log `name` belongs here instead of in the first database.
+    fn takes(&self, name: &str) -> bool;
+
+    /// Replaces what an earlier attempt has left by `logs`. Blocks the calling thread.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store is unavailable, or a cluster has used it.
+    fn write(&self, logs: &[ConvertedLog]) -> Result<(), Failure>;
 }
 
 /// Returns whether `storage` has what an interrupted import or restore has left.
@@ -162,6 +181,11 @@ impl Run<'_> {
             self.read_back(&mut databases)?;
 
             if settings.has_logs_in_database() {
+                databases.create_cluster(settings.cluster_id)?;
+            }
+
+            // Nodes refuse the databases until the commit, so they never run with half of the logs.
+            if settings.has_logs_in_database() || settings.log_store.is_some() {
                 self.convert_logs(store, &databases)?;
                 return databases.commit();
             }
@@ -184,15 +208,14 @@ impl Run<'_> {
         self.read_back(&mut loaded)
     }
 
-    /// Copies the logs of the export from `store` to the database. Other journals stay behind.
+    /// Copies the logs of the export from `store` to the database or to etcd, which cannot store
+    /// other journals.
     #[cfg(feature = "postgres")]
     fn convert_logs(
         &mut self,
         store: &mut OfflineStore<'_>,
         databases: &BulkDatabases,
     ) -> Result<(), Failure> {
-        databases.create_cluster(self.settings.cluster_id)?;
-
         let mut logs = Vec::new();
         let mut id = 0;
         while let Some(journal) = store.next_journal(id)? {
@@ -200,21 +223,32 @@ impl Run<'_> {
             logs.extend(journal.claim.filter(|_| journal.is_replica));
         }
 
+        let log_store = self.settings.log_store.as_deref();
+        let mut for_log_store = Vec::new();
+        let mut left_behind = Vec::new();
+
         let summary = &mut self.reader.summary;
         for name in std::mem::take(&mut summary.journals) {
             if logs.iter().all(|(log, _)| *log != name) {
                 let journal = format!("the journal {name:?}, which needs a node with a disk");
-                summary.left_behind.push(journal);
+                left_behind.push(journal);
                 continue;
             }
 
             let log = ConvertedLog::read(store, &name)
                 .map_err(|error| format!("the log {name:?}: {error:#}"))?;
-            databases.insert_log(&log)?;
+            if log_store.is_some_and(|log_store| log_store.takes(&name)) {
+                for_log_store.push(log);
+            } else {
+                databases.insert_log(&log)?;
+            }
             summary.journals.push(name);
         }
 
-        Ok(())
+        super::file::check_complete(&left_behind, self.settings.leaves_journals)?;
+        summary.left_behind.extend(left_behind);
+
+        log_store.map_or(Ok(()), |log_store| log_store.write(&for_log_store))
     }
 
     fn create_log(

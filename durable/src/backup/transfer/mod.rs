@@ -4,8 +4,9 @@
 //! # Design
 //!
 //! Neither side runs a node. An export reads the records of the entity store, and copies the other
-//! replicated journals. An import restores those like a backup, so fencing tokens rise and old
-//! nodes are refused. It writes the records with `COPY`, or as the first snapshot of a new log.
+//! replicated journals, into which it also turns the logs in PostgreSQL and etcd. An import
+//! restores those like a backup, so fencing tokens rise and old nodes are refused. It writes the
+//! records with `COPY`, or as the first snapshot of a new log.
 
 mod export;
 mod file;
@@ -13,4 +14,6 @@ mod import;
 
 pub use export::Export;
 pub use file::{Transfer, TransferProgress, TransferredType, verify};
+#[cfg(feature = "postgres")]
+pub use import::LogDestination;
 pub use import::{Import, is_unfinished};

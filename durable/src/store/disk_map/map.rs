@@ -6,12 +6,14 @@ use std::mem::take;
 use std::ops::{Bound, ControlFlow, Range};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::{io, iter, thread};
 
 use greenroom_protocols::internal::{Damage, Reserve, SnapshotFile};
+use parking_lot::Mutex;
 use serde::Serialize;
 
+use super::purge::PurgeStatus;
 use super::scratch::ScratchDirectory;
 use super::tree::{Changes, SharedCheckpoint, Tree, without_panic};
 
@@ -52,9 +54,43 @@ pub(crate) struct DiskMap {
     removed_size: usize,
     /// The size of the buffered changes above which they are written.
     buffer_limit: usize,
-    /// Whether the tree belongs to another map, which goes on changing it.
-    is_fork: bool,
+    pub(super) role: Role,
     disk: Arc<Disk>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Role {
+    #[default]
+    Owner,
+    /// The tree belongs to another map, which goes on changing it.
+    Fork,
+    /// A fork whose snapshot has the entries instead of the tables, which hold removed ones too.
+    Backup,
+}
+
+/// The purge of one map. It ends when this is dropped.
+pub(crate) struct MapPurge {
+    disk: Weak<Disk>,
+    status: Arc<Mutex<PurgeStatus>>,
+}
+
+impl MapPurge {
+    /// Returns how far it is, and lets it continue if it has lacked space.
+    pub(crate) fn poll(&self) -> PurgeStatus {
+        let status = self.status.lock().clone();
+        if status == PurgeStatus::LacksSpace
+            && let Some(disk) = self.disk.upgrade()
+            && let Some(tree) = disk.tree.get()
+        {
+            tree.wake();
+        }
+        status
+    }
+
+    /// Returns whether it is that of `map`, which a snapshot of the leader may have replaced.
+    pub(crate) fn is_of(&self, map: &DiskMap) -> bool {
+        self.disk.as_ptr() == Arc::as_ptr(&map.disk)
+    }
 }
 
 /// What a map shares with its forks and its threads.
@@ -185,10 +221,40 @@ impl DiskMap {
             buffer: self.buffer.clone(),
             flushing: Arc::default(),
             checkpoint: self.checkpoint.clone(),
-            is_fork: true,
+            role: Role::Fork,
             disk: Arc::clone(&self.disk),
             ..*self
         }
+    }
+
+    /// Makes the snapshot of this fork omit all that has been removed or replaced.
+    pub(crate) fn omit_stale_values(&mut self) {
+        debug_assert!(self.role == Role::Fork, "the map is not a fork");
+        self.role = Role::Backup;
+    }
+
+    /// Starts to write the buffer if it can override anything in the tables.
+    pub(crate) fn flush_overrides(&mut self) {
+        if self.checkpoint.is_some() && !self.buffer.is_empty() {
+            self.flush();
+        }
+    }
+
+    /// Begins to rewrite the tables with values that the written changes have removed or replaced.
+    /// It leaves `kept_space` bytes free. Returns `None` while a buffer is being written.
+    pub(crate) fn purge(&self, kept_space: u64) -> Option<MapPurge> {
+        if let Some(checkpoint) = &self.checkpoint {
+            checkpoint.get()?;
+        }
+
+        let status = Arc::new(Mutex::new(PurgeStatus::Rewriting));
+        match self.disk.tree.get() {
+            Some(tree) => tree.purge(&status, kept_space),
+            None => *status.lock() = PurgeStatus::Rewritten(Vec::new()),
+        }
+
+        let disk = Arc::downgrade(&self.disk);
+        Some(MapPurge { disk, status })
     }
 
     /// Returns the first error of the files, if there was one. It is shared with forks, so that an
@@ -234,10 +300,10 @@ impl DiskMap {
 
     /// Returns the tree, unless all entries are in the buffers.
     fn tree(&self) -> io::Result<Option<&Tree>> {
-        match (&self.checkpoint, self.is_fork) {
+        match (&self.checkpoint, self.role) {
             (None, _) => Ok(None),
-            (Some(_), false) => Ok(self.disk.tree.get()),
-            (Some(_), true) => Err(io::Error::other("a fork can only write a snapshot")),
+            (Some(_), Role::Owner) => Ok(self.disk.tree.get()),
+            (Some(_), _) => Err(io::Error::other("a fork can only write a snapshot")),
         }
     }
 
@@ -439,7 +505,7 @@ impl DiskMap {
 
         // A few tombstones can stand for much space, which only their compaction frees.
         let size = self.buffer_size.max(self.removed_size / REMOVED_FACTOR);
-        if size > self.buffer_limit && !self.is_fork {
+        if size > self.buffer_limit && self.role == Role::Owner {
             self.flush();
         }
     }
@@ -607,7 +673,9 @@ mod tests {
             }
 
             if step % 1_000 == 0 {
-                forks.push((map.fork(), model.clone()));
+                let mut for_backup = map.fork();
+                for_backup.omit_stale_values();
+                forks.extend([map.fork(), for_backup].map(|fork| (fork, model.clone())));
             } else if step % 1_900 == 0 {
                 map = copy_through_snapshot(&map, directory.path());
             }

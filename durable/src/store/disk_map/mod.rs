@@ -19,10 +19,14 @@
 //! whole key range. fjall does not expose the files of a version, which a snapshot must link.
 
 mod map;
+mod purge;
 mod reclaim;
 mod scratch;
 mod snapshot;
 mod tree;
+mod versions;
 
-pub(crate) use map::{DiskMap, Excerpt, encode};
+pub(crate) use map::{DiskMap, Excerpt, MapPurge, encode};
+pub(crate) use purge::PurgeStatus;
+pub(crate) use scratch::delete_abandoned;
 pub(crate) use tree::CACHE_SIZE;

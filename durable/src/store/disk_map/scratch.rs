@@ -20,7 +20,7 @@ pub(super) struct ScratchDirectory {
 
 impl ScratchDirectory {
     pub(super) fn create(parent: &Path) -> io::Result<Self> {
-        Self::delete_abandoned(parent)?;
+        delete_abandoned(parent)?;
 
         let directory = private_files::temporary_directory()
             .prefix(PREFIX)
@@ -38,24 +38,29 @@ impl ScratchDirectory {
         })
     }
 
-    /// Deletes the scratch directories in `parent` that no process has locked.
-    fn delete_abandoned(parent: &Path) -> io::Result<()> {
-        for entry in fs::read_dir(parent)? {
-            let entry = entry?;
-            if entry.file_name().to_string_lossy().starts_with(PREFIX)
-                && let Ok(lock) = File::open(entry.path().join(LOCK))
-                && lock.try_lock().is_ok()
-            {
-                // It may belong to another user, or be deleted by another replica.
-                drop(fs::remove_dir_all(entry.path()));
-            }
-        }
-        Ok(())
-    }
-
     pub(super) fn path(&self) -> &Path {
         self.directory.path()
     }
+}
+
+/// Deletes the scratch directories in `parent` that no process has locked.
+pub(crate) fn delete_abandoned(parent: &Path) -> io::Result<()> {
+    let entries = match fs::read_dir(parent) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        entries => entries?,
+    };
+
+    for entry in entries {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with(PREFIX)
+            && let Ok(lock) = File::open(entry.path().join(LOCK))
+            && lock.try_lock().is_ok()
+        {
+            // It may belong to another user, or be deleted by another replica.
+            drop(fs::remove_dir_all(entry.path()));
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use greenroom_protocols::internal::{take_from_bytes, with_descriptor};
 use greenroom_protocols::replicated_log::{SnapshotReader, SnapshotWriter};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
-use super::map::DiskMap;
+use super::map::{DiskMap, Role};
 use super::scratch::ScratchDirectory;
 use super::tree::{Checkpoint, Manifest};
 
@@ -21,6 +21,11 @@ const BLOCK_SIZE: usize = 64 << 10;
 /// The version of the records and of the tables. A block is a series of postcard pairs of a key
 /// and an optional value, and an empty one ends a buffer.
 const VERSION: u32 = 1;
+
+/// The version of the blocks of a backup, which has all entries as those of the buffer. A block is
+/// a series of postcard triples: the length of the prefix that a key shares with the previous one
+/// in the block, the rest of the key, and the value. So it is no larger than the tables.
+const BACKUP_VERSION: u32 = 2;
 
 impl DiskMap {
     /// Writes `maps` to a snapshot. Waits for the buffers that are being written.
@@ -36,6 +41,15 @@ impl DiskMap {
                 .and_then(|pending| pending.wait().as_ref());
             checkpoints.push(checkpoint.map(|shared| Arc::clone(&shared.lock())));
             map.check_in_snapshot()?;
+        }
+
+        if maps.iter().any(|map| map.role == Role::Backup) {
+            writer.write(VERSION, &vec![None::<Manifest>; maps.len()])?;
+            writer.write_files(&[])?;
+            for (map, checkpoint) in maps.iter().zip(&checkpoints) {
+                map.write_entries(checkpoint.as_deref(), writer)?;
+            }
+            return Ok(());
         }
 
         let manifest =
@@ -67,6 +81,35 @@ impl DiskMap {
             }
         }
 
+        writer.write(VERSION, &Bytes::new())
+    }
+
+    /// Writes the entries that result from `checkpoint` and the buffer.
+    fn write_entries(
+        &self,
+        checkpoint: Option<&Checkpoint>,
+        writer: &mut SnapshotWriter<'_>,
+    ) -> Result<(), CodecError> {
+        let mut block = EntryBlock::default();
+        let mut changes = self.buffer.iter().peekable();
+
+        for entry in checkpoint.into_iter().flat_map(Checkpoint::entries) {
+            let (key, value) = entry.map_err(|error| CodecError::new(error.to_string()))?;
+
+            let mut is_overridden = false;
+            while let Some((changed, change)) = changes.next_if(|(next, _)| **next <= key) {
+                is_overridden = *changed == key;
+                block.push(changed, change.as_deref(), writer)?;
+            }
+            if !is_overridden {
+                block.push(&key, Some(&value[..]), writer)?;
+            }
+        }
+        for (key, change) in changes {
+            block.push(key, change.as_deref(), writer)?;
+        }
+
+        block.end(writer)?;
         writer.write(VERSION, &Bytes::new())
     }
 
@@ -113,23 +156,90 @@ impl DiskMap {
     fn read_buffer(&mut self, reader: &mut SnapshotReader<'_>) -> Result<(), CodecError> {
         loop {
             self.check_in_snapshot()?;
-            let block: Bytes = reader.read(VERSION, |other| other.unsupported())?;
+            let mut version = VERSION;
+            let block: Bytes = reader.read(VERSION, |other| {
+                version = other.version();
+                match version {
+                    BACKUP_VERSION => other.decode(),
+                    _ => other.unsupported(),
+                }
+            })?;
+
             if block.is_empty() {
                 return Ok(());
-            }
-
-            let mut rest = &block[..];
-            while !rest.is_empty() {
-                let ((key, value), remaining) = take_from_bytes(rest)?;
-                self.change(key, value);
-                rest = remaining;
+            } else if version == BACKUP_VERSION {
+                self.read_entries(&block)?;
+            } else {
+                self.read_changes(&block)?;
             }
         }
+    }
+
+    fn read_changes(&mut self, mut block: &[u8]) -> Result<(), CodecError> {
+        while !block.is_empty() {
+            let ((key, value), rest) = take_from_bytes(block)?;
+            self.change(key, value);
+            block = rest;
+        }
+        Ok(())
+    }
+
+    fn read_entries(&mut self, mut block: &[u8]) -> Result<(), CodecError> {
+        let mut key = Vec::new();
+        while !block.is_empty() {
+            let ((shared, suffix, value), rest) = take_from_bytes(block)?;
+            key.truncate(shared);
+            key.extend_from_slice(suffix);
+            self.insert(&key, value);
+            block = rest;
+        }
+        Ok(())
     }
 
     fn check_in_snapshot(&self) -> Result<(), CodecError> {
         self.check()
             .map_err(|error| CodecError::new(error.to_string()))
+    }
+}
+
+/// A block of [`BACKUP_VERSION`] that is being filled.
+#[derive(Default)]
+struct EntryBlock {
+    bytes: Vec<u8>,
+    last_key: Vec<u8>,
+}
+
+impl EntryBlock {
+    /// Adds an entry unless it has been removed, and writes the block if that fills it.
+    fn push(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+        writer: &mut SnapshotWriter<'_>,
+    ) -> Result<(), CodecError> {
+        let Some(value) = value else { return Ok(()) };
+
+        let pairs = key.iter().zip(&self.last_key);
+        let shared = pairs.take_while(|(byte, last)| byte == last).count();
+        self.last_key.truncate(shared);
+        self.last_key.extend_from_slice(&key[shared..]);
+
+        let bytes = serde_bytes::Bytes::new;
+        let entry = (shared, bytes(&key[shared..]), bytes(value));
+        postcard::to_extend(&entry, &mut self.bytes).expect("bytes are serializable");
+
+        if self.bytes.len() >= BLOCK_SIZE {
+            self.end(writer)?;
+        }
+        Ok(())
+    }
+
+    fn end(&mut self, writer: &mut SnapshotWriter<'_>) -> Result<(), CodecError> {
+        let block = take(self);
+        if block.bytes.is_empty() {
+            return Ok(());
+        }
+        writer.write(BACKUP_VERSION, &Bytes::from(block.bytes))
     }
 }
 

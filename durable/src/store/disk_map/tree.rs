@@ -1,6 +1,6 @@
 //! [`Tree`]: the files of a map, and the thread that compacts them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind::{InvalidData, NotFound};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
@@ -22,8 +22,10 @@ use lsm_tree::{
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::purge::{Purge, PurgeStatus, Step, Target};
 use super::reclaim::{MAX_STEP_SIZE, Reclamation};
 use super::scratch::ScratchDirectory;
+use super::versions::{all_keys, newest};
 
 /// The size of the block cache. It holds the indexes, and the page cache of the operating system
 /// serves the rest.
@@ -87,6 +89,8 @@ struct Files {
     garbage_size: AtomicU64,
     /// Whether the disk was reported as full since the last step of a reclamation.
     is_space_low: AtomicBool,
+    /// A purge that the thread which compacts has not begun yet.
+    requested_purge: Mutex<Option<RunningPurge>>,
     directory: ScratchDirectory,
     reserve: Arc<Reserve>,
 }
@@ -113,6 +117,14 @@ pub(super) type SharedCheckpoint = Arc<Mutex<Arc<Checkpoint>>>;
 /// A reclamation that is in progress.
 struct Pass {
     reclamation: Reclamation,
+    /// The free bytes of the disk that it must leave.
+    kept_space: u64,
+}
+
+struct RunningPurge {
+    purge: Purge,
+    /// The purge ends once nobody waits for it.
+    status: Weak<Mutex<PurgeStatus>>,
     /// The free bytes of the disk that it must leave.
     kept_space: u64,
 }
@@ -147,6 +159,17 @@ impl Manifest {
         files: &mut impl Iterator<Item = SnapshotFile>,
     ) -> BTreeMap<u64, SnapshotFile> {
         self.tables.iter().copied().zip(files).collect()
+    }
+}
+
+impl Checkpoint {
+    /// Returns the entries of this version, in the order of their keys.
+    pub(super) fn entries(&self) -> impl Iterator<Item = io::Result<KvPair>> {
+        newest(&self.tables, &all_keys()).filter_map(|version| match version {
+            Ok(version) if version.is_tombstone() => None,
+            Ok(version) => Some(Ok((version.key.user_key, version.value))),
+            Err(error) => Some(Err(io_error(error))),
+        })
     }
 }
 
@@ -186,6 +209,7 @@ impl Tree {
             removed_size: AtomicU64::new(removed_size),
             garbage_size: AtomicU64::new(0),
             is_space_low: AtomicBool::new(false),
+            requested_purge: Mutex::default(),
             tree,
             tables: Mutex::new(tables),
             latest: Mutex::default(),
@@ -252,7 +276,7 @@ impl Tree {
         let counted = self.quiet_writes.try_update(Relaxed, Relaxed, count_down);
         let is_quiet = counted.is_ok();
         if !is_quiet || self.files.is_sparse() {
-            let _ = self.compactor.try_send(());
+            self.wake();
         }
         Ok(checkpoint)
     }
@@ -267,6 +291,21 @@ impl Tree {
     /// Frees the space of removed entries in the background.
     pub(super) fn reclaim(&self) {
         self.files.is_space_low.store(true, Relaxed);
+        self.wake();
+    }
+
+    /// Begins a [`Purge`] in the background, which leaves `kept_space` bytes of the disk free.
+    pub(super) fn purge(&self, status: &Arc<Mutex<PurgeStatus>>, kept_space: u64) {
+        *self.files.requested_purge.lock() = Some(RunningPurge {
+            purge: Purge::default(),
+            status: Arc::downgrade(status),
+            kept_space,
+        });
+        self.wake();
+    }
+
+    /// Makes the thread that compacts look for work.
+    pub(super) fn wake(&self) {
         _ = self.compactor.try_send(());
     }
 
@@ -454,6 +493,61 @@ impl Files {
         Ok(true)
     }
 
+    /// Takes the next step of the `running` purge or a newer one. Returns whether there was one.
+    fn purge(&self, running: &mut Option<RunningPurge>) -> io::Result<bool> {
+        let requested = self.requested_purge.lock().take();
+        let Some(mut current) = requested.or_else(|| running.take()) else {
+            return Ok(false);
+        };
+        let Some(status) = current.status.upgrade() else {
+            return Ok(false);
+        };
+
+        // Half of the space above the reserve is left to the writes in the meantime.
+        let available = self.available_space().unwrap_or(u64::MAX);
+        let target = Target {
+            tree: &self.tree,
+            writes: &self.latest,
+            room: available.saturating_sub(current.kept_space) / 2,
+            table_size: TABLE_SIZE,
+        };
+        let step = self
+            .reserve
+            .run(|| current.purge.step(&target).map_err(io_error))?;
+
+        // `lsm-tree` keeps dropped tables for its earlier versions, which nothing here reads.
+        let mut history = self.tree.get_version_history_lock();
+        let released = history.maintenance(self.directory.path(), LATEST);
+        drop(history);
+        released.map_err(io_error)?;
+
+        let next = match step {
+            Step::Taken => PurgeStatus::Rewriting,
+            Step::LacksSpace => PurgeStatus::LacksSpace,
+            Step::Done => PurgeStatus::Rewritten(self.reserve.run(|| self.replaced_tables())?),
+        };
+        *status.lock() = next;
+        *running = (step != Step::Done).then_some(current);
+        Ok(step == Step::Taken)
+    }
+
+    /// Returns the files of the tables that are no longer in the tree, but are still in use.
+    fn replaced_tables(&self) -> io::Result<Vec<PathBuf>> {
+        let _no_writes = self.latest.lock();
+        let version = self.tree.current_version();
+        let current: BTreeSet<_> = version.iter_tables().map(Table::id).collect();
+
+        let mut replaced = Vec::new();
+        for entry in fs::read_dir(self.directory.path().join(TABLES))? {
+            let entry = entry?;
+            let id = entry.file_name().to_string_lossy().parse::<u64>();
+            if id.is_ok_and(|id| !current.contains(&id)) {
+                replaced.push(entry.path());
+            }
+        }
+        Ok(replaced)
+    }
+
     /// Returns the files of `tables`. Reads the new ones to compute their checksums.
     fn describe(&self, tables: &[Table]) -> io::Result<Vec<SnapshotFile>> {
         let mut known = self.tables.lock();
@@ -475,6 +569,7 @@ impl Files {
         let tree = &self.tree;
         let mut is_idle = true;
         let mut pass = None;
+        let mut purge = None;
 
         loop {
             let is_open = match wakeups.try_recv() {
@@ -500,7 +595,8 @@ impl Files {
             is_idle = tree.current_version().id() == before;
             if is_idle {
                 let has_reclaimed = self.reclaim(&mut pass)?;
-                is_idle = !has_reclaimed;
+                let has_purged = self.purge(&mut purge)?;
+                is_idle = !has_reclaimed && !has_purged;
             }
 
             // This frees the replaced tables. It also computes the checksums of the new ones, which

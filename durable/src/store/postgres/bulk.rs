@@ -14,8 +14,8 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes};
 use futures::{SinkExt, TryStreamExt};
 use greenroom::Failure;
-use greenroom_protocols::internal::ConvertedLog;
 use greenroom_protocols::internal::placement::{ACTIVE, IMPORTING, Placement, Record};
+use greenroom_protocols::internal::{ConvertedLog, ExportedLog};
 use greenroom_protocols::postgres::{Postgres, PostgresPool, PostgresTransaction, ShardRange};
 use greenroom_protocols::replicated_log::external::ClusterState;
 use tokio::runtime::Handle;
@@ -50,9 +50,10 @@ const HAS_NODES: &str = "
             AND coalesce(state_change > now() - make_interval(secs => $2), true)
     )";
 
-/// Changes with each write and each claim.
+/// Changes with each write, each claim and each entry of a log.
 const COUNT_WRITES: &str = "
     SELECT coalesce(sum(merged), 0)::bigint + (SELECT count(*) FROM greenroom_writes)
+        + (SELECT coalesce(sum(last_index), 0)::bigint FROM greenroom_logs)
     FROM greenroom_writers";
 
 const SELECT_RECORDS: &str = "
@@ -148,27 +149,23 @@ impl BulkDatabases {
         Ok(run(first.shards, read)?.map(|state| state.cluster_id))
     }
 
-    /// Describes the data that is not in the entity store.
-    pub(crate) fn other_data(&self) -> Result<Vec<String>, Failure> {
-        let logs = match self.cluster_id()? {
-            Some(_) => "the locks, the replicated logs and the decisions of transactions",
-            None => "the decisions of transactions",
-        };
+    /// Returns the replicated logs, all of which are in the first database.
+    pub(crate) fn logs(&self) -> Result<Vec<ExportedLog>, Failure> {
+        let first = &self.0[0];
+        run(first.shards, async {
+            Ok(ExportedLog::select_all(&first.transaction).await?)
+        })
+    }
 
-        let mut found = Vec::new();
-        let tables = [
-            ("greenroom_journal", "the journals of single nodes"),
-            ("greenroom_logs", logs),
-        ];
-
+    /// Returns whether a node has a journal of its own in one of the databases.
+    pub(crate) fn has_journals(&self) -> Result<bool, Failure> {
         for database in &self.0 {
-            for (table, what) in tables {
-                if run(database.shards, has_rows(&database.transaction, table))? {
-                    found.push(format!("{what}, in the table {table}"));
-                }
+            let query = has_rows(&database.transaction, "greenroom_journal");
+            if run(database.shards, query)? {
+                return Ok(true);
             }
         }
-        Ok(found)
+        Ok(false)
     }
 
     /// Ends the snapshots of `list`. Fails if a node has written since they began.
@@ -255,7 +252,7 @@ impl BulkDatabases {
         })
     }
 
-    /// Adds `log` to the cluster that [`create_cluster`](Self::create_cluster) has created.
+    /// Adds `log` to the first database.
     pub(crate) fn insert_log(&self, log: &ConvertedLog) -> Result<(), Failure> {
         let first = &self.0[0];
         run(first.shards, async {

@@ -40,6 +40,16 @@ impl<C> Raft<C> {
         self.follower_needs_entries_before(self.snapshot_index())
     }
 
+    /// Returns the description of a snapshot at `index`, if the log has that entry.
+    #[must_use]
+    pub fn describe_snapshot(&self, index: u64, digest: SnapshotDigest) -> Option<SnapshotMeta> {
+        Some(SnapshotMeta {
+            last_included: self.log.entry_id(index)?,
+            configuration: Configuration::clone(self.log.configuration_at(index)),
+            digest,
+        })
+    }
+
     /// Records a snapshot of the state machine at `index`, and compacts the log up to the
     /// *previous* snapshot, which replaces the one before it (thesis, 5.1).
     ///
@@ -47,7 +57,7 @@ impl<C> Raft<C> {
     /// compaction is deferred until the next snapshot.
     pub(super) fn compact(&mut self, index: u64, digest: SnapshotDigest) {
         let previous_index = self.snapshot_index();
-        let Some(last_included) = self.log.entry_id(index) else {
+        let Some(snapshot) = self.describe_snapshot(index, digest).map(Arc::new) else {
             return;
         };
 
@@ -61,12 +71,6 @@ impl<C> Raft<C> {
             return;
         }
 
-        let snapshot = Arc::new(SnapshotMeta {
-            last_included,
-            configuration: Configuration::clone(self.log.configuration_at(index)),
-            digest,
-        });
-
         // A large state can have frequent snapshots. Keep its latest entries anyway, because they
         // cost far less to send than a snapshot.
         let retained = self.config.max_uncommitted_size;
@@ -79,6 +83,23 @@ impl<C> Raft<C> {
         self.log.compact(compact_index);
         self.outputs.write_snapshot(&snapshot, &self.log);
         self.snapshot = Some(snapshot);
+    }
+
+    /// Handles [`Input::Compact`](super::Input::Compact).
+    pub(super) fn compact_through(&mut self, index: u64) {
+        let Some(snapshot) = self.snapshot.clone() else {
+            return;
+        };
+
+        // A write applies its compaction before its entries.
+        let last_included = snapshot.last_included.index;
+        let is_persisted = last_included <= self.outputs.persisted_index();
+        if index > last_included || !is_persisted || self.follower_needs_entries_before(index) {
+            return;
+        }
+
+        self.log.compact(index);
+        self.outputs.write_snapshot(&snapshot, &self.log);
     }
 
     /// Returns whether to defer compaction because a responsive follower has not yet reached

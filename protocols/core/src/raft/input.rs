@@ -62,6 +62,10 @@ pub enum Input<C> {
         /// The length and checksum of the snapshot data.
         digest: SnapshotDigest,
     },
+    /// Compacts the log up to this index and releases the previous snapshot, which are otherwise
+    /// kept for followers that lag. Ignored unless the latest snapshot includes the entry, and
+    /// while a follower that is catching up needs it.
+    Compact(u64),
     /// Reports damage to the state machine or its snapshot, while the journal is intact. The
     /// replica keeps voting and storing entries. A repair ends with [`Output::RestoreSnapshot`],
     /// and needs another voter whose state is intact. A restart forgets the damage.

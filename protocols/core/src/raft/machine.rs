@@ -508,6 +508,7 @@ impl<C> Machine for Raft<C> {
             Input::TransferLeader(to) => self.transfer_leader(now, to),
             Input::SetHealth(health) => self.health = health,
             Input::SnapshotTaken { index, digest } => self.compact(index, digest),
+            Input::Compact(index) => self.compact_through(index),
             Input::SetIntegrity(integrity) => self.set_integrity(integrity),
             Input::EvictCommands { index, min_size } => {
                 let in_journal = self.applied_index.min(self.outputs.persisted_index());

@@ -200,6 +200,15 @@ impl Log {
         Ok((segment, first))
     }
 
+    /// Ends the newest segment early, so that it can be deleted.
+    pub(super) fn seal(&mut self) -> Result<(), StorageError> {
+        let has_frames = self.segments.last().is_some_and(|first| *first < self.end);
+        if has_frames {
+            self.create_segment()?;
+        }
+        Ok(())
+    }
+
     fn create_segment(&mut self) -> Result<u64, StorageError> {
         self.io("create", &segment_name(self.end), |directory, file| {
             directory.create(file)?;

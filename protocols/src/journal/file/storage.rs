@@ -56,6 +56,8 @@ pub struct FileStorage {
     scanned: u64,
     /// The keys that compaction has read, but not yet copied or skipped.
     candidates: BTreeSet<RecordKey>,
+    /// The sector before which all segments must be deleted, however little garbage they have.
+    purge_end: u64,
     /// The error for all further writes, if the storage is read-only or a write has failed.
     refusal: Option<StorageError>,
     /// `None` with a custom [`Directory`], which has no subdirectories.
@@ -162,6 +164,7 @@ impl FileStorage {
             index,
             scanned: 0,
             candidates: BTreeSet::new(),
+            purge_end: 0,
             refusal,
             state_directory: None,
         })
@@ -196,11 +199,12 @@ impl FileStorage {
         oldest.is_some_and(|oldest| !self.index.has_records_in(oldest.start))
     }
 
-    /// Returns whether more than half of the log is garbage. Copying all live records then writes
-    /// less than it frees.
+    /// Returns whether a purge is in progress, or more than half of the log is garbage. Copying all
+    /// live records then writes less than it frees.
     fn needs_compaction(&self) -> bool {
         let tolerated = bytes(SPARE_SEGMENTS * self.log.segment_sectors);
-        bytes(self.log.end - self.log.first()) > 2 * self.index.live_bytes() + tolerated
+        let size = bytes(self.log.end - self.log.first());
+        self.is_purging() || size > 2 * self.index.live_bytes() + tolerated
     }
 
     /// Returns the oldest live records, if compaction is due. Stops after it has read `budget`
@@ -280,6 +284,18 @@ impl Storage for FileStorage {
     fn has_garbage(&self) -> bool {
         let can_compact = self.needs_compaction() && self.log.oldest_sealed().is_some();
         self.refusal.is_none() && (can_compact || self.is_oldest_dead())
+    }
+
+    fn begin_purge(&mut self) -> Result<(), StorageError> {
+        if self.refusal.is_none() {
+            self.purge_end = self.log.end;
+            self.refusal = self.log.seal().err();
+        }
+        self.refusal.clone().map_or(Ok(()), Err)
+    }
+
+    fn is_purging(&self) -> bool {
+        self.log.first() < self.purge_end
     }
 }
 

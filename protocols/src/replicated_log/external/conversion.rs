@@ -1,4 +1,4 @@
-//! [`ConvertedLog`]: a log of the embedded Raft, as an import stores it in PostgreSQL.
+//! [`ConvertedLog`]: a log of the embedded Raft, as an import stores it in PostgreSQL or etcd.
 //!
 //! Both kinds of log encode commands and states alike, so this needs none of the user's types.
 
@@ -12,7 +12,7 @@ use super::replica::{Applied, Entry, Snapshot, encode};
 use super::statements::Parameter;
 use super::store::Position;
 use crate::journal::OfflineStore;
-use crate::replicated_log::offline::recovery::{StoppedReplica, is_recovery_term};
+use crate::replicated_log::offline::recovery::{StoppedReplica, raised_token_floor};
 
 /// The index of the snapshot. A replica loads one only if the log lacks an entry, and then reads
 /// the entry at that index again. So entry 1 is missing, and entry 2 is empty.
@@ -24,9 +24,10 @@ const ENTRY_ID: u64 = 0;
 #[doc(hidden)]
 #[expect(missing_debug_implementations, reason = "no user sees this type")]
 pub struct ConvertedLog {
-    name: String,
-    snapshot: Option<Bytes>,
-    entries: Vec<Bytes>,
+    pub name: String,
+    /// If there is one, it covers the entries up to 2, and `entries` begins with that one.
+    pub snapshot: Option<Bytes>,
+    pub entries: Vec<Bytes>,
 }
 
 impl ConvertedLog {
@@ -70,12 +71,11 @@ impl ConvertedLog {
 
         let stored = replica.state.entries.into_iter();
         for stored in stored.filter(|stored| stored.id.index > covered) {
-            match &stored.payload {
-                Payload::Command(command) => log.entries.push(entry(0, vec![command.clone()])?),
-                Payload::Configuration(_) if is_recovery_term(stored.id.term) => {
-                    log.entries.push(entry(stored.id.term, Vec::new())?);
-                }
-                _ => {}
+            if let Some(floor) = raised_token_floor(&stored) {
+                log.entries.push(entry(floor, Vec::new())?);
+            }
+            if let Payload::Command(command) = &stored.payload {
+                log.entries.push(entry(0, vec![command.clone()])?);
             }
         }
 

@@ -23,6 +23,8 @@ mod cluster_tables;
 #[cfg(feature = "postgres")]
 pub(crate) mod conversion;
 #[cfg(feature = "postgres")]
+pub(crate) mod export;
+#[cfg(feature = "postgres")]
 mod postgres;
 #[cfg(feature = "postgres")]
 mod recovery;

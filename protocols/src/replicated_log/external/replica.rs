@@ -503,6 +503,6 @@ pub(super) fn encode(value: &impl Serialize) -> Result<Bytes, CodecError> {
     codec::encode_unverified(FORMAT_VERSION, value).map(Bytes::from)
 }
 
-fn decode<T: Serialize + DeserializeOwned>(record: &[u8]) -> Result<T, CodecError> {
+pub(super) fn decode<T: Serialize + DeserializeOwned>(record: &[u8]) -> Result<T, CodecError> {
     codec::decode(record, FORMAT_VERSION, |stored| stored.unsupported())
 }

@@ -1,4 +1,4 @@
-//! The part of a replicated log in backups and disaster recovery.
+//! The part of a replicated log in disaster recovery.
 //!
 //! # Design
 //!
@@ -8,48 +8,37 @@
 //! its state machine the floor when it applies the entry, so recovery needs none of the user's
 //! types.
 //!
+//! The lost cluster may have had a log that the backup lacks. So a log that is created later starts
+//! above the floor too, and its first entry has the same effect on the state machine.
+//!
 //! The new group ID is the original one XOR the cluster ID. Any replica can therefore derive the
 //! original ID from a term, and uses it as the scope of leadership epochs. Otherwise, a
 //! `FenceGuard` that outlives the old cluster would reject the new leader.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use futures::FutureExt;
-use greenroom::Failure;
+use bytes::Bytes;
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::Epoch;
 use greenroom_protocols_core::raft::{
-    Configuration, ConfigurationError, Event, GroupId, MemberKind, ReplicaId,
+    Configuration, ConfigurationError, Entry, Event, GroupId, MemberKind, Payload, ReplicaId,
 };
 use greenroom_protocols_core::sharding::stable_hash;
 
 use crate::journal::{
-    Journal, OWNER_INDEX, OWNER_KEYSPACE, OfflineStore, WriteBatch, cluster_id_of, token_floor,
+    OWNER_INDEX, OWNER_KEYSPACE, OfflineStore, WriteBatch, cluster_id_of, token_floor,
 };
 use crate::replicated_log::error::StartError;
-use crate::replicated_log::handle::read_with_retry;
-use crate::replicated_log::raft::handle::RaftHandle;
 use crate::replicated_log::raft::journal::{Retention, StoredReplica, describe_replica};
 
-/// Makes each backup wait for a linearizable read of `log`, and for the writes of the entries
-/// that it has seen, so that `journal` has every acknowledged write.
-pub(crate) fn set_backup_barrier(journal: &Journal, log: Arc<RaftHandle>) {
-    journal.set_barrier(Arc::new(move || {
-        let log = Arc::clone(&log);
-        async move {
-            // Only the read's barrier matters, so its query returns nothing.
-            read_with_retry(&*log, Box::new(|| Box::new(|_| Box::new(())))).await?;
-            log.wait_until_persisted().await?;
-            Ok::<_, Failure>(())
-        }
-        .boxed()
-    }));
-}
+/// Returns the floor to which a state machine raises its tokens before it applies `entry`, if that
+/// is the entry that a recovery appends, or the first one of a log in a recovered cluster.
+pub(crate) fn raised_token_floor(entry: &Entry<Bytes>) -> Option<u64> {
+    let floor = token_floor(cluster_id_of(entry.id.term));
+    let is_recovery = entry.id.term == floor && matches!(entry.payload, Payload::Configuration(_));
+    let is_first = entry.id.index == 1;
 
-/// Returns whether `term` is that of the entry that a recovery appends.
-pub(crate) fn is_recovery_term(term: u64) -> bool {
-    term == token_floor(cluster_id_of(term))
+    (floor > 0 && (is_recovery || is_first)).then_some(floor)
 }
 
 /// Converts between the ID of the group that runs in `term` and the log's original group ID.

@@ -27,6 +27,7 @@ use crate::replicated_log::any_state::{AnyRead, AnyValue};
 use crate::replicated_log::error::ProposeError;
 use crate::replicated_log::leader::lease::{LeaderInfo, LeaderLease};
 use crate::replicated_log::replica::clients::check_size;
+use crate::replicated_log::replica::erasure::{BackupFork, PurgeRequest};
 use crate::replicated_log::replica::io::{ReplicaHost, ReplicaMsg};
 use crate::replicated_log::replica::shared_raft::SharedRaft;
 
@@ -180,6 +181,34 @@ impl RaftHandle {
         _ = self
             .driver
             .try_tell(DriverMsg::Host(ReplicaMsg::TakeSnapshot));
+    }
+
+    /// Takes a step toward deleting the entries up to `last_entry` and the snapshots up to
+    /// `last_snapshot`. Returns whether they are gone, which needs an entry after both.
+    #[doc(hidden)]
+    pub fn purge(
+        &self,
+        last_entry: u64,
+        last_snapshot: u64,
+    ) -> BoxFuture<'_, Result<bool, ProposeError>> {
+        self.ask(|reply| {
+            ReplicaMsg::Purge(PurgeRequest {
+                last_entry,
+                last_snapshot,
+                reply,
+            })
+        })
+    }
+
+    pub(super) async fn fork_for_backup(&self) -> Result<BackupFork, ProposeError> {
+        loop {
+            if let Some(fork) = self.ask(ReplicaMsg::ForkForBackup).await? {
+                return Ok(fork);
+            }
+
+            // A snapshot has the state machine for a moment.
+            sleep(Duration::from_millis(10)).await;
+        }
     }
 
     /// Waits until the journal has all entries that are committed now.

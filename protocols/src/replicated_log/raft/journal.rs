@@ -28,7 +28,7 @@ use serde::de::DeserializeOwned;
 
 use crate::compact_encoding;
 use crate::journal::{
-    Journal, JournalError, JournalExt, OfflineStore, Storage, StorageError, WriteBatch,
+    Journal, JournalError, JournalExt, OfflineStore, RecordKey, Storage, StorageError, WriteBatch,
     WriteCompleted, record_buffer,
 };
 use crate::replicated_log::error::StartError;
@@ -49,6 +49,10 @@ pub(crate) const SNAPSHOTS_KEYSPACE: u8 = 2;
 /// The keyspace whose record 0 is the longest `election_timeout_min` on which the lease of a leader
 /// may still rely.
 const TIMEOUT_KEYSPACE: u8 = 3;
+
+/// The keyspace in which the embedded entity store records when it was last purged.
+#[doc(hidden)]
+pub const PURGE_KEYSPACE: u8 = 4;
 
 /// The record in [`META_KEYSPACE`] that holds the persistent state without the entries.
 pub(crate) const HEADER: u64 = 0;
@@ -104,6 +108,8 @@ pub(crate) struct ReplicaJournal {
     header_checksum: u32,
     /// The log index of the first Raft entry in each journal record.
     first_indices: VecDeque<u64>,
+    /// The journal has no chunks of snapshots before this index.
+    oldest_snapshot: u64,
     initial_members: Configuration,
     /// The index up to which commands have been evicted from `state`.
     evicted_index: u64,
@@ -159,6 +165,24 @@ pub(crate) const fn chunk_index(snapshot: u64, offset: u64) -> u64 {
 pub(crate) fn snapshot_in_header(header: &[u8]) -> Option<SnapshotId> {
     let state: PersistentState<Bytes> = decode(header).ok()?;
     state.snapshot.as_deref().map(SnapshotId::of)
+}
+
+/// Returns whether the record at `key` of a replica's journal is a part of its log: an entry, a
+/// chunk of a snapshot, or one of the [`header_records`].
+pub(crate) const fn is_log_record(key: RecordKey) -> bool {
+    matches!(
+        (key.keyspace, key.index),
+        (ENTRIES_KEYSPACE | SNAPSHOTS_KEYSPACE, _) | (META_KEYSPACE, HEADER | END_MARKER)
+    )
+}
+
+/// Returns the records in [`META_KEYSPACE`] that describe a `state` without entries.
+pub(crate) fn header_records(state: &PersistentState<Bytes>) -> [(u64, Vec<u8>); 2] {
+    debug_assert!(state.entries.is_empty(), "the state has entries");
+
+    let header = encode(state);
+    let end: EndMarker = (state.compacted.index, crc32c(&header));
+    [(HEADER, header), (END_MARKER, encode(&end))]
 }
 
 /// Returns the index of the last entry that the snapshot in `state` includes, or 0.
@@ -295,6 +319,14 @@ impl StoredReplica {
         }
 
         Ok(())
+    }
+
+    /// Adds the entries of an [unwritten](Self::unwritten) replica to `batch`.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn put_entries(&self, batch: &mut WriteBatch) {
+        for entry in &self.state.entries {
+            batch.put(ENTRIES_KEYSPACE, entry.id.index, encode(&vec![entry]));
+        }
     }
 
     pub(crate) fn last_entry(&self) -> EntryId {
@@ -495,6 +527,7 @@ impl ReplicaJournal {
             state: stored.state,
             header_checksum: stored.header_checksum,
             first_indices,
+            oldest_snapshot: 0,
             initial_members: stored.initial_members,
             evicted_index,
             applied_at_eviction: snapshot,
@@ -560,6 +593,7 @@ impl ReplicaJournal {
             state,
             header_checksum: 0,
             first_indices: VecDeque::new(),
+            oldest_snapshot: 0,
             evicted_index: 0,
             applied_at_eviction: 0,
             bytes_since_eviction: 0,
@@ -699,8 +733,8 @@ impl ReplicaJournal {
         }
 
         if let Some(compacted) = compacted {
-            let oldest = compacted.max(previous_snapshot);
-            batch.delete_range(SNAPSHOTS_KEYSPACE, ..chunk_index(oldest, 0));
+            self.oldest_snapshot = compacted.max(previous_snapshot);
+            batch.delete_range(SNAPSHOTS_KEYSPACE, ..chunk_index(self.oldest_snapshot, 0));
             self.compact(&mut batch);
         }
 
@@ -767,6 +801,21 @@ impl ReplicaJournal {
     fn record_of(&self, index: u64) -> Option<u64> {
         let count = self.first_indices.partition_point(|first| *first <= index);
         Some(self.first_indices[count.checked_sub(1)?])
+    }
+
+    /// Returns the index of the last entry in the record that holds the entry at `index`, or `None`
+    /// if that record has been deleted.
+    pub(crate) fn end_of_record(&self, index: u64) -> Option<u64> {
+        self.record_of(index)?;
+
+        let count = self.first_indices.partition_point(|first| *first <= index);
+        let next = self.first_indices.get(count);
+        Some(next.map_or_else(|| self.last_index(), |next| next - 1))
+    }
+
+    /// Returns an index before which the journal has no chunks of snapshots.
+    pub(crate) const fn oldest_snapshot(&self) -> u64 {
+        self.oldest_snapshot
     }
 
     /// Records that commands of `bytes` bytes were applied, up to `index`. If that evicts older

@@ -1,5 +1,6 @@
 //! The built-in Raft as the backend of a log: its handle, its journal and its transport.
 
+pub(super) mod backup;
 pub(super) mod bootstrap;
 mod discard;
 pub(super) mod event;

@@ -22,6 +22,7 @@ use tokio::sync::Notify;
 
 use super::clients::other_leader;
 use super::entry_loader::EntryLoader;
+use super::erasure::{BackupFork, PurgeRequest};
 use super::event_logging::ReplicaLogger;
 use super::learner_expiry::LearnerExpiry;
 use super::pending_requests::{PendingRequest, PendingRequests, ProposeReply, ReadCallback};
@@ -35,7 +36,7 @@ use crate::journal::WriteCompleted;
 use crate::replicated_log::any_state::{AnyState, StateType};
 use crate::replicated_log::error::{ProposeError, StartError};
 use crate::replicated_log::leader::lease::LeaderLease;
-use crate::replicated_log::offline::recovery::{is_recovery_term, with_original_scope};
+use crate::replicated_log::offline::recovery::{raised_token_floor, with_original_scope};
 use crate::replicated_log::raft::event::RaftEvent;
 use crate::replicated_log::raft::heartbeats::SharedHeartbeats;
 use crate::replicated_log::raft::journal::{MIN_EVICTED_SIZE, ReplicaJournal};
@@ -69,6 +70,8 @@ pub(crate) enum ReplicaMsg {
     Verify(VerifyReply),
     /// A request to take a snapshot as soon as an entry has been applied since the last one.
     TakeSnapshot,
+    ForkForBackup(Reply<Result<Option<BackupFork>, ProposeError>>),
+    Purge(PurgeRequest),
     /// A command could not be applied, because a file is damaged.
     Damaged,
     /// The periodic timer that checks the journal, reconnects to peers and requests to join.
@@ -349,6 +352,10 @@ impl ReplicaHost {
             let proposal = proposals.next_if(|(proposal_index, _)| *proposal_index == index);
             let request = proposal.and_then(|(_, id)| self.pending.take(id));
 
+            if let Some(floor) = raised_token_floor(&entry) {
+                state_machine.raise_tokens(floor);
+            }
+
             let response = match &entry.payload {
                 Payload::Command(command) => {
                     let response = match state_machine.apply(command, request.is_some()) {
@@ -376,9 +383,6 @@ impl ReplicaHost {
                 }
                 Payload::Configuration(configuration) => {
                     self.logger.membership_changed(entry.id, configuration);
-                    if is_recovery_term(entry.id.term) {
-                        state_machine.raise_tokens(entry.id.term);
-                    }
                     None
                 }
                 _ => None,
@@ -570,7 +574,7 @@ impl ReplicaHost {
         Ok(())
     }
 
-    fn take_snapshot(&mut self, ctx: &mut ReplicaContext) -> ActorResult {
+    pub(super) fn take_snapshot(&mut self, ctx: &mut ReplicaContext) -> ActorResult {
         self.snapshots.schedule.expedite();
         self.snapshot_if_due(ctx)
     }
@@ -657,6 +661,8 @@ impl ReplicaHost {
             }
             ReplicaMsg::Verify(reply) => self.verify(Some(reply), ctx)?,
             ReplicaMsg::TakeSnapshot => self.take_snapshot(ctx)?,
+            ReplicaMsg::ForkForBackup(reply) => reply.send(self.fork_for_backup(raft)),
+            ReplicaMsg::Purge(request) => return self.purge(request, raft, ctx),
             ReplicaMsg::Damaged => return self.report_damage(raft),
             ReplicaMsg::SystemFailed => ctx.drain(),
             ReplicaMsg::Background(result) => return self.handle_background(*result, raft, ctx),

@@ -3,6 +3,7 @@
 mod background;
 pub(super) mod clients;
 pub(super) mod entry_loader;
+pub(super) mod erasure;
 pub(super) mod event_logging;
 pub(super) mod io;
 pub(super) mod learner_expiry;

@@ -43,8 +43,6 @@ pub struct SnapshotReader<'a> {
     scratch_directory: &'a Path,
     /// The files of the snapshot, if `source` lacks their contents.
     pub(crate) linked_files: Option<VecDeque<SnapshotFile>>,
-    /// Whether files have been copied out of `source`.
-    pub(super) has_copied_files: bool,
 }
 
 /// Encodes a record whose bytes do not depend on the iteration order of maps and sets in `value`.
@@ -160,7 +158,6 @@ impl<'a> SnapshotReader<'a> {
             remaining: length,
             scratch_directory,
             linked_files: None,
-            has_copied_files: false,
         }
     }
 
@@ -205,7 +202,6 @@ impl<'a> SnapshotReader<'a> {
                 Some(files) => files.pop_front().map(|file| file.link(path)).transpose()?,
                 None => {
                     self.consume(length).map_err(io::Error::other)?;
-                    self.has_copied_files = true;
                     Some(SnapshotFile::create(path, (&mut self.source).take(length))?)
                 }
             };

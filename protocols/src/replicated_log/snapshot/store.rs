@@ -65,7 +65,7 @@ pub(crate) struct Loaded {
     pub(super) length: u64,
     /// The bytes that were read, which excludes linked files.
     pub(super) cost: u64,
-    /// Whether the journal holds files that the next snapshot would link instead.
+    /// Whether the journal holds data that the next snapshot would link instead.
     pub(super) can_link: bool,
 }
 
@@ -271,12 +271,15 @@ impl SnapshotStore {
             drop(previous);
             let mut reader = SnapshotReader::new(source, cost, &directory);
             reader.linked_files = linked_files;
+            let state = read_state(&mut reader, index)?;
 
+            // The files are new if they were copied, or built from the records of a backup.
+            let has_new_files = reader.linked_files.is_none() && !state.files().is_empty();
             Ok::<_, StartError>(Loaded {
-                state: read_state(&mut reader, index)?,
+                state,
                 length: digest.length,
                 cost,
-                can_link: has_root && reader.has_copied_files,
+                can_link: has_root && has_new_files,
             })
         };
 

@@ -4,6 +4,7 @@ mod backup;
 mod bootstrap;
 mod config;
 mod data_dir;
+mod erasure;
 #[cfg(feature = "long")]
 mod growth;
 mod health;

@@ -152,6 +152,27 @@ async fn restored_cluster_issues_tokens_above_all_earlier_ones() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn log_that_the_backup_lacks_issues_tokens_above_all_earlier_ones() {
+    let mut member = Member::start_alone(&mut Deployment::default(), "old", 0).await;
+
+    // The second backup has the log that was created after the first restore.
+    for (id, names) in [(1, &["late"][..]), (2, &["late", "later"])] {
+        let backup = member.backup().await.unwrap();
+        stop(&member.cluster).await;
+        member = Member::restore(&backup, id).await;
+
+        for name in names {
+            let log = member.cluster.log::<Locks>(name).await.unwrap();
+            let ticket = log.propose(&LockCommand::TakeTicket).await;
+            assert!(ticket.unwrap().unwrap() > token_floor(id), "{name}");
+
+            let epoch = log.wait_for_leadership().await.unwrap().epoch().unwrap();
+            assert!(epoch.number() > token_floor(id), "{name}");
+        }
+    }
+}
+
 /// Returns the number and the handles of the leader of the log `kv`.
 async fn leader(sim: &SimulatedCluster<Member>) -> (usize, Rc<Member>) {
     let logs = sim.cluster(0).await.inspect().await.logs;
