@@ -27,6 +27,8 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with:
+          # The full tier builds the earlier releases.
+          fetch-depth: 0
           persist-credentials: false
 
       - uses: ./.github/actions/rust

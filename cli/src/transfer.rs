@@ -114,8 +114,8 @@ impl RaiseClusterId {
         output.print(&json!({ "cluster_id": id, "database": database }), || {
             format!(
                 "The cluster in {} has the ID {id}. Start the nodes. Their work is paused until \
-                 you run `greenroom tasks resume`. Keep clients out until then, because a lost \
-                 request that is repeated can have its effects a second time.",
+                 you run `greenroom tasks resume`. Before that, let the clients repeat their \
+                 requests, and check what `greenroom in-doubt` lists.",
                 printable(&database)
             )
         })

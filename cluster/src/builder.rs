@@ -318,6 +318,9 @@ impl ClusterBuilder {
     /// This does not wait for other nodes, so the health routes can be served at once. The node
     /// joins in the background, and the methods that start components wait for it.
     ///
+    /// If the data is that of an earlier release of Greenroom, this does wait until the nodes of
+    /// that release have stopped, and then migrates it. See `docs/releases.md#upgrading-greenroom`.
+    ///
     /// # Errors
     ///
     /// Returns [`ClusterError::Config`] or [`ClusterError::Read`] if a setting is invalid, the
@@ -354,7 +357,7 @@ impl ClusterBuilder {
     /// Stop all nodes first. If one has not left the cluster, this waits for its
     /// `postgres.lease_ttl`, to see whether it still runs. Nodes that start afterwards issue higher
     /// fencing tokens than any lost one, and pause tasks, timers and sagas until they are resumed.
-    /// See `docs/cluster/postgres.md#restores`.
+    /// See `docs/cluster/backup.md#with-postgresql`.
     ///
     /// ```no_run
     /// # async fn demo() -> Result<(), greenroom::cluster::ClusterError> {
@@ -493,6 +496,8 @@ fn node_builder(config: &Config, topology: &Topology, tls: Option<&TlsIdentity>)
     };
     let mut node = Node::builder(topology.name.as_str(), &topology.listen)
         .cluster_name(cluster_name)
+        // The logs would carry the newest stored format to a node that cannot read it.
+        .newest_version_only()
         // Gossip decides for all nodes which members are down.
         .down_after(Duration::MAX);
 

@@ -152,7 +152,7 @@ impl Cluster {
     /// Resumes the timers, tasks and sagas after [`pause_tasks`](Self::pause_tasks) or a restore,
     /// like `greenroom tasks resume`.
     ///
-    /// See `docs/protocols/tasks.md#after-a-restore`.
+    /// See `docs/cluster/backup.md#restore`.
     ///
     /// # Errors
     ///

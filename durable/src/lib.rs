@@ -37,6 +37,7 @@ mod http_status;
 pub mod inspect;
 mod invariant;
 mod memory;
+mod migration;
 mod partitions;
 #[cfg(feature = "postgres")]
 pub mod postgres;

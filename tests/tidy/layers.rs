@@ -91,6 +91,7 @@ const DURABLE_LAYERS: &[&str] = &[
     "config",
     "schedule",
     "attempt",
+    "migration",
     "store",
     "wire",
     "error",

@@ -27,6 +27,7 @@ mod external;
 mod handle;
 #[cfg(feature = "kubernetes")]
 mod lease;
+mod old_nodes;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod providers;

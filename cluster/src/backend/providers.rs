@@ -20,8 +20,8 @@ use super::external::Member;
 #[cfg(feature = "postgres")]
 use super::postgres::{self, Database, Prepared};
 use super::raft::Raft;
-use super::shared_settings;
 use super::storage::{self, OpenStores, Stores};
+use super::{old_nodes, shared_settings};
 use crate::config::{BackendKind, Config};
 use crate::error::ClusterError;
 use crate::node::{LocalNode, LogId};
@@ -134,6 +134,10 @@ impl Providers {
     ) -> Result<Self, ClusterError> {
         let kind = config.backend();
         let has_files = custom.is_none() && kind == BackendKind::Raft;
+
+        #[cfg(feature = "postgres")]
+        old_nodes::wait_until_stopped(local, || postgres::find_old_node(config)).await?;
+
         let (logs, stores) = open_logs(local, config, custom).await?;
 
         let data = match kind {
@@ -271,6 +275,10 @@ async fn open_logs(
         None => storage::files(config).await?,
     };
     let stores = Stores::open(system, stores).await?;
+    if stores.are_outdated().await {
+        old_nodes::wait_until_stopped(local, || old_nodes::find_voter(local, config)).await?;
+    }
+
     stores.claim(local.node.name(), config).await?;
 
     if has_data_dir {

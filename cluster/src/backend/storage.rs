@@ -39,8 +39,12 @@ pub(super) const CLUSTER_ID: &str = "greenroom/cluster-id";
 pub(super) const NODE_NAME: &str = "greenroom/node-name";
 pub(super) const CLUSTER_NAME: &str = "greenroom/cluster-name";
 
-/// The journal whose owner is `sharding.shard_count`.
+/// The journal whose owner is the [`shard_count_owner`].
 pub(super) const SHARD_COUNT: &str = "greenroom/shard-count";
+
+/// What follows the number in the owner of [`SHARD_COUNT`], since format 3. An earlier release
+/// compares that owner before it writes, and ends its error with "set it back to" and the owner.
+const FORMAT_FENCE: &str = " and use a release of Greenroom that reads format 3";
 
 /// The keyspace in which a journal records its owner.
 const OWNER_KEYSPACE: u8 = u8::MAX;
@@ -284,17 +288,35 @@ impl Stores {
             return Err(ClusterError::config("cluster.id", reason));
         }
 
-        let count = config.sharding.values().shard_count.to_string();
-        match claim(&self.replicated, SHARD_COUNT, &count).await? {
-            None => Ok(()),
-            Some(recorded) => Err(ClusterError::config(
-                "sharding.shard_count",
-                format!(
-                    "cannot change after the first start; set it back to {recorded}, or move the \
-                     data with `greenroom export` and `greenroom import`"
-                ),
-            )),
+        self.claim_shard_count(config.sharding.values().shard_count)
+            .await
+    }
+
+    /// Also fences the earlier releases, in one write that precedes all of the newest format.
+    async fn claim_shard_count(&self, count: u32) -> Result<(), ClusterError> {
+        let owner = shard_count_owner(count);
+        let Some(recorded) = claim(&self.replicated, SHARD_COUNT, &owner).await? else {
+            return Ok(());
+        };
+
+        if recorded == count.to_string() {
+            logging::info!("upgrading the data directory; earlier releases can no longer use it");
+            let replaced = replace_owner(&self.replicated, SHARD_COUNT, owner).await;
+            return replaced.map_err(|error| ClusterError::start("the journals", error));
         }
+
+        let recorded = recorded.strip_suffix(FORMAT_FENCE).unwrap_or(&recorded);
+        let reason = format!(
+            "cannot change after the first start; set it back to {recorded}, or move the data with \
+             `greenroom export` and `greenroom import`"
+        );
+        Err(ClusterError::config("sharding.shard_count", reason))
+    }
+
+    /// Returns whether an earlier release has written the replicas, and can still use them.
+    pub(super) async fn are_outdated(&self) -> bool {
+        let owner = recorded_owner(&self.replicated, SHARD_COUNT).await;
+        owner.is_some_and(|owner| owner.parse::<u32>().is_ok())
     }
 
     /// Refuses a node without a cluster name if either store belongs to another system.
@@ -360,16 +382,28 @@ pub(crate) async fn reassign(
     ];
 
     for (journal, owner) in owners.into_iter().flatten() {
-        let mut batch = WriteBatch::default();
-        batch.put(OWNER_KEYSPACE, NAME_INDEX, journal.into());
-        batch.put(OWNER_KEYSPACE, OWNER_INDEX, owner.into_bytes());
-        store.journal(journal).write(batch).await?;
+        replace_owner(store, journal, owner).await?;
     }
 
     // The voters that `cluster.expected_voters` has recorded are those of the old cluster.
     let mut batch = WriteBatch::default();
     batch.delete_range(0, ..);
     Ok(store.journal(BOOTSTRAP_JOURNAL).write(batch).await?)
+}
+
+pub(super) fn shard_count_owner(count: u32) -> String {
+    format!("{count}{FORMAT_FENCE}")
+}
+
+async fn replace_owner(
+    store: &JournalStore,
+    journal: &str,
+    owner: String,
+) -> Result<(), JournalError> {
+    let mut batch = WriteBatch::default();
+    batch.put(OWNER_KEYSPACE, NAME_INDEX, journal.into());
+    batch.put(OWNER_KEYSPACE, OWNER_INDEX, owner.into_bytes());
+    store.journal(journal).write(batch).await
 }
 
 pub(super) async fn recorded_owner(store: &JournalStore, journal: &str) -> Option<String> {

@@ -238,7 +238,7 @@ pub(crate) fn import(
             (NODE_NAME, node.to_string()),
             (CLUSTER_NAME, config.cluster_name.clone()),
             (CLUSTER_ID, config.cluster_id.to_string()),
-            (SHARD_COUNT, shard_count.to_string()),
+            (SHARD_COUNT, storage::shard_count_owner(shard_count)),
         ],
         leaves_journals: config.leaves_journals,
         #[cfg(feature = "postgres")]

@@ -12,7 +12,7 @@ use greenroom_resilience::unstable::WarningLimiter;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::source::{self, Answer, Source};
+use super::source::{self, Source};
 use crate::config::Config;
 use crate::error::ClusterError;
 use crate::node::{LocalNode, Tasks};
@@ -120,7 +120,8 @@ impl Discovery {
         self.state.lock().problem.clone()
     }
 
-    async fn lookup(&self) -> Answer {
+    /// Asks the source now, without recording its answer.
+    pub(crate) async fn lookup(&self) -> Result<BTreeSet<String>, String> {
         let Ok(answer) = timeout(LOOKUP_TIMEOUT, self.source.lookup()).await else {
             let remedy = "check the connection to the name server or the API server";
             return Err(format!("no answer within {LOOKUP_TIMEOUT:?}; {remedy}"));

@@ -126,7 +126,7 @@ impl<'a> Decoder<'a> {
     /// Reads the start of a backup, and checks its format.
     pub(super) fn new(reader: &'a mut dyn Read) -> Result<Self, BackupError> {
         Ok(Self {
-            frames: FrameReader::new(reader, MAGIC, VERSION)?,
+            frames: FrameReader::new(reader, MAGIC, 1..=VERSION)?,
             summary: Summary::default(),
         })
     }

@@ -5,6 +5,7 @@
 //! detects lost and reordered frames. Integers outside the bodies are little-endian `u32`s.
 
 use std::io::{BufReader, Read};
+use std::ops::RangeInclusive;
 
 use crc32c::{crc32c, crc32c_append};
 use serde::Serialize;
@@ -32,6 +33,7 @@ pub(super) fn encode_frame(frame: &impl Serialize, checksum: &mut u32, buffer: &
 /// Reads and verifies one frame at a time.
 pub(super) struct FrameReader<'a> {
     reader: BufReader<&'a mut dyn Read>,
+    pub(super) version: u32,
     /// The number of bytes that have been read.
     pub(super) offset: u64,
     pub(super) checksum: u32,
@@ -42,10 +44,11 @@ impl<'a> FrameReader<'a> {
     pub(super) fn new(
         reader: &'a mut dyn Read,
         magic: &[u8],
-        version: u32,
+        versions: RangeInclusive<u32>,
     ) -> Result<Self, BackupError> {
         let mut this = Self {
             reader: BufReader::new(reader),
+            version: 0,
             offset: 0,
             checksum: 0,
         };
@@ -55,7 +58,7 @@ impl<'a> FrameReader<'a> {
         }
 
         match this.read_u32()? {
-            found if found == version => Ok(this),
+            version if versions.contains(&version) => Ok(Self { version, ..this }),
             found => Err(BackupError::UnsupportedVersion(found)),
         }
     }

@@ -137,9 +137,10 @@ impl<'a> Chunks<'a> {
 
 /// Streams a backup of all `journals` to `writer` while the node keeps running, and flushes it.
 ///
-/// It first waits until each log that runs on `journals` has caught up with its leader. See the
-/// guide `docs/protocols/backup.md` for the consistency of the result. The node never waits for
-/// `writer`.
+/// It first waits until each log that runs on `journals` has caught up with its leader. The
+/// backup then has every write that was acknowledged before the call. Local journals are cut at one
+/// instant, and each log at its own. A log can end with commands that were never acknowledged, which
+/// a restore commits. The node never waits for `writer`.
 ///
 /// # Errors
 ///

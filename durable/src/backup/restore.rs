@@ -16,7 +16,7 @@ use super::format::Decoder;
 
 /// The settings for restoring a backup on one node of a new cluster.
 ///
-/// See the guide `docs/protocols/backup.md` for an example.
+/// The [module](super) has an example.
 #[derive(Debug, Clone)]
 #[must_use = "nothing is restored until `run` is called"]
 pub struct Restore {

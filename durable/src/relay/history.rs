@@ -272,7 +272,6 @@ impl EntityRuntime {
     ///
     /// Cancel safe: it has no side effects.
     #[doc(hidden)]
-    #[must_use]
     pub fn inbox_gap(&self) -> BoxFuture<'_, Result<Option<String>, CommandError>> {
         Box::pin(async move {
             let types = self.entity_types().await?;

@@ -12,7 +12,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
 use futures::future::{BoxFuture, join_all, try_join};
+use futures::stream::FuturesUnordered;
 use greenroom_protocols::internal::placement::{self, ACTIVE, CREATED, Placement, Record};
 use greenroom_protocols::internal::{Coordination, retry};
 use greenroom_protocols::journal::PostgresStorage;
@@ -25,6 +27,7 @@ use tokio::time::timeout;
 use tokio_postgres::types::Type;
 
 use super::postgres::PostgresEntityStore;
+use crate::migration::postgres::Migrator;
 
 /// Without `pg_monitor`, a role sees that a standby is connected, but not which one it is.
 const SELECT_WRITABILITY: &str = "
@@ -68,7 +71,8 @@ impl Databases {
     /// `expected_id` if it is known, so that a list of empty databases is refused too.
     ///
     /// The first start needs all databases, and a later one needs one of them. The others are
-    /// checked before their first use.
+    /// checked before their first use. Those of an earlier release are migrated, after which its
+    /// nodes can no longer use them.
     ///
     /// # Errors
     ///
@@ -147,10 +151,57 @@ impl Databases {
                 checked.map_err(|error| entries[0].blame(error))?;
             }
 
+            migrate(&entries, &verified).await?;
+
             let list = entries.into_iter().zip(verified).map(Database::new);
             let list = list.collect();
             Ok(Self { id, list })
         })
+    }
+
+    /// Returns whether the databases in `list` need a migration. Fails if one does, but cannot get
+    /// it now. It changes nothing, and leaves any other error to [`open`](Self::open).
+    #[doc(hidden)]
+    pub fn are_outdated(
+        list: &[(Postgres, ShardRange)],
+    ) -> BoxFuture<'_, Result<bool, PostgresError>> {
+        Box::pin(async move {
+            let check = |(postgres, shards): &(Postgres, ShardRange)| {
+                let migrator = Migrator::new(postgres);
+                let shards = *shards;
+                async move {
+                    within(migrator.is_outdated())
+                        .await
+                        .map_err(|error| blame(shards, error))
+                }
+            };
+
+            // One answer decides, so that an ordinary start waits for no database that is down.
+            let mut checks: FuturesUnordered<_> = list.iter().map(check).collect();
+            let mut failures = Vec::new();
+            let mut is_outdated = false;
+            while let Some(result) = checks.next().await {
+                match result {
+                    Ok(false) if !is_outdated => return Ok(false),
+                    Ok(_) => is_outdated = true,
+                    Err(error) => {
+                        is_outdated |= is_mismatch(&error);
+                        failures.push(error);
+                    }
+                }
+            }
+
+            match failures.pop() {
+                Some(error) if is_outdated => Err(error),
+                _ => Ok(is_outdated),
+            }
+        })
+    }
+
+    /// Returns whether a node has just used `postgres`.
+    #[doc(hidden)]
+    pub fn is_in_use(postgres: &Postgres) -> BoxFuture<'_, Result<bool, PostgresError>> {
+        Box::pin(async move { within(Migrator::new(postgres).has_running_nodes()).await })
     }
 
     /// Returns the random ID that the first start has recorded in all databases.
@@ -288,8 +339,40 @@ impl Database {
 
 impl Entry {
     fn blame(&self, error: PostgresError) -> PostgresError {
-        error.in_database(format!("the database for shards {}", self.shards))
+        blame(self.shards, error)
     }
+}
+
+fn blame(shards: ShardRange, error: PostgresError) -> PostgresError {
+    error.in_database(format!("the database for shards {shards}"))
+}
+
+fn is_mismatch(error: &PostgresError) -> bool {
+    match error {
+        PostgresError::Database { source, .. } => is_mismatch(source),
+        error => matches!(error, PostgresError::Mismatch(_)),
+    }
+}
+
+/// Migrates the available databases that have an earlier format. The next start of a node continues
+/// with those that a crash or an outage has left.
+async fn migrate(entries: &[Entry], placements: &[Placement]) -> Result<(), PostgresError> {
+    for (entry, placement) in entries.iter().zip(placements) {
+        if !placement.is_verified() {
+            continue;
+        }
+
+        let migrator = Migrator::new(&entry.catalog.postgres);
+        let migrate = async {
+            if within(migrator.is_outdated()).await? {
+                migrator.run(PostgresEntityStore::SCHEMA_SQL).await?;
+            }
+            Ok(())
+        };
+        migrate.await.map_err(|error| entry.blame(error))?;
+    }
+
+    Ok(())
 }
 
 async fn within<T>(

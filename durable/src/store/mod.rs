@@ -262,7 +262,8 @@ impl Page {
 
 /// The error for the data of another release.
 pub(crate) const UNKNOWN_FORMAT: &str = "the entities are stored in a format that this release \
-    cannot read; use the release that wrote them";
+    cannot read; use the release that wrote them, or if that is an earlier one, restart this node \
+    to migrate them";
 
 /// The reason why a claim or a write had no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize)]

@@ -1,5 +1,6 @@
 //! [`EntityStoreState`]: the state machine of the embedded store.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::{Bound, ControlFlow, Range};
@@ -15,9 +16,12 @@ use serde_bytes::Bytes;
 
 use super::bulk::{BulkRead, BulkWrite, Visit};
 use super::disk_map::{CACHE_SIZE, DiskMap, Excerpt, encode};
-use super::records::{FIRST_LASTING_KEY, FORMAT, encode_into};
+use super::records::{FIRST_LASTING_KEY, FORMAT, decode, encode_into};
 use super::space_alarm::{AlarmChange, SpaceAlarm};
 use super::{Owner, Page, Rejection, Scan, ShardWrite, TAIL, UNKNOWN_FORMAT, has_tail};
+use crate::migration::{Migration, NEWEST_FORMAT};
+
+const _: () = assert!(NEWEST_FORMAT == FORMAT, "each format needs a migration");
 
 /// The size at which a read stops.
 const MAX_READ_SIZE: usize = 2 << 20;
@@ -498,11 +502,106 @@ impl PreparedScan {
     }
 }
 
-fn unknown_format<T>(stored: Stored<'_>) -> Result<T, CodecError> {
+/// Returns the migration of the records in a command or a snapshot. Those themselves are the same
+/// in all formats.
+fn migration_of(stored: Stored<'_>) -> Result<Migration, CodecError> {
     let version = stored.version();
-    Err(CodecError::new(format!(
-        "no migration from version {version}: {UNKNOWN_FORMAT}"
-    )))
+    Migration::from_format(version).ok_or_else(|| {
+        CodecError::new(format!(
+            "no migration from version {version}: {UNKNOWN_FORMAT}"
+        ))
+    })
+}
+
+impl EntityStoreCommand {
+    fn migrate(self, migration: Migration) -> Result<Self, CodecError> {
+        let Command::Write(operations) = decode(&self.0)? else {
+            return Ok(self);
+        };
+
+        let mut entity_type = "";
+        let mut values = Vec::new();
+        for operation in &operations {
+            values.push(match operation {
+                Operation::Begin(write) => {
+                    entity_type = write.entity_type;
+                    None
+                }
+                Operation::Change(key, Some(value)) => {
+                    Some(migration.record(entity_type, key, value)?.into_owned())
+                }
+                Operation::Change(_, None) | Operation::DeleteRange(..) => None,
+            });
+        }
+
+        let operations = operations.into_iter().zip(&values).map(|pair| match pair {
+            (Operation::Change(key, _), Some(value)) => {
+                Operation::Change(key, Some(Bytes::new(value)))
+            }
+            (operation, _) => operation,
+        });
+        Ok(Command::Write(operations.collect()).encode())
+    }
+}
+
+impl EntityStoreState {
+    /// Migrates the records of a snapshot that has just been read. The snapshot stays as it is.
+    fn migrate_records(&mut self, migration: Migration) -> Result<(), Failure> {
+        let keys = migration.keys();
+        for (entity_type, stored) in &self.types {
+            for shard in stored.heads.keys() {
+                let prefix = encode(&(entity_type, shard));
+                let convert = |key: &[u8], value: &[u8]| {
+                    Ok(
+                        match migration.record(entity_type, &key[prefix.len()..], value)? {
+                            Cow::Owned(value) => Some(value),
+                            Cow::Borrowed(_) => None,
+                        },
+                    )
+                };
+
+                let maps = [&mut self.transient, &mut self.lasting];
+                for (map, keys) in maps.into_iter().zip(split(&prefix, &keys.start, &keys.end)) {
+                    if let Some(keys) = keys {
+                        replace_values(map, keys, convert)?;
+                    }
+                }
+            }
+        }
+
+        Ok(self.check_maps()?)
+    }
+}
+
+/// Replaces each value at `keys` for which `convert` returns another, one page at a time.
+fn replace_values(
+    map: &mut DiskMap,
+    keys: Range<Vec<u8>>,
+    convert: impl Fn(&[u8], &[u8]) -> Result<Option<Vec<u8>>, CodecError>,
+) -> Result<(), Failure> {
+    let mut next = Some(keys.start);
+    while let Some(start) = next.take() {
+        let mut changes = Vec::new();
+        let mut size = 0;
+        map.scan(&start, Bound::Excluded(&keys.end), |key, value| {
+            if size >= MAX_READ_SIZE {
+                next = Some(key.to_vec());
+                return ControlFlow::Break(());
+            }
+
+            if let Some(converted) = convert(key, value).transpose() {
+                size += key.len() + value.len();
+                changes.push((key.to_vec(), converted));
+            }
+            ControlFlow::Continue(())
+        })?;
+
+        for (key, value) in changes {
+            map.insert(&key, &value?);
+        }
+    }
+
+    Ok(())
 }
 
 impl StateMachine for EntityStoreState {
@@ -514,7 +613,8 @@ impl StateMachine for EntityStoreState {
     const HAS_BACKUP_FORK: bool = true;
 
     fn migrate(command: Stored<'_>) -> Result<Self::Command, CodecError> {
-        unknown_format(command)
+        let migration = migration_of(command)?;
+        command.decode::<EntityStoreCommand>()?.migrate(migration)
     }
 
     fn create(scratch_directory: &Path) -> Self {
@@ -560,16 +660,25 @@ impl StateMachine for EntityStoreState {
     }
 
     fn read_snapshot(reader: &mut SnapshotReader<'_>) -> Result<Self, CodecError> {
-        let (alarm, type_count): (_, usize) = reader.read(Self::STATE_VERSION, unknown_format)?;
+        let mut migration = None;
+        let (alarm, type_count): (_, usize) = reader.read(Self::STATE_VERSION, |header| {
+            migration = Some(migration_of(header)?);
+            header.decode()
+        })?;
 
         let mut state = Self::create(reader.scratch_directory());
         state.alarm = alarm;
         for _ in 0..type_count {
-            let (name, stored) = reader.read(Self::STATE_VERSION, unknown_format)?;
+            let (name, stored) = reader.read(Self::STATE_VERSION, |older| older.decode())?;
             state.types.insert(name, stored);
         }
 
         DiskMap::read_snapshot(&mut [&mut state.transient, &mut state.lasting], reader)?;
+        if let Some(migration) = migration {
+            let migrated = state.migrate_records(migration);
+            migrated.map_err(|error| CodecError::new(format!("{error:#}")))?;
+        }
+
         Ok(state)
     }
 

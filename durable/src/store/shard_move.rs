@@ -20,6 +20,7 @@ use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
 use super::databases::Catalog;
+use crate::migration::postgres::Migrator;
 
 /// The most rows in one page.
 const PAGE_LEN: usize = 1_000;
@@ -92,8 +93,17 @@ async fn run_move(
     shards: ShardRange,
     progress: &mut Progress<'_>,
 ) -> Result<(), PostgresError> {
+    let migrator = Migrator::new(source);
     let source = Side::new(source, "the source database");
     let target = Side::new(target, "the target database");
+
+    // The target would get the newest tables, but the rows as they are.
+    if source.run(|| migrator.is_outdated()).await? {
+        return Err(source.refuse(
+            "it has the format of an earlier release; upgrade the nodes first, or use the command \
+             of that release",
+        ));
+    }
 
     let from = source.run(|| source.catalog.find()).await?;
     let from = from
@@ -260,7 +270,8 @@ async fn fence(source: &Side, shards: ShardRange, to: &Record) -> Result<(), Pos
             INSERT INTO greenroom_owners AS it
                 SELECT 'journal ' || to_hex(journal # (1::bigint << 63)), 0, 2
                 FROM greenroom_journal_shards WHERE shard >= {first} ORDER BY journal
-                ON CONFLICT (name) DO UPDATE SET sequence = it.sequence + 2"
+                ON CONFLICT ON CONSTRAINT greenroom_owners_pkey
+                DO UPDATE SET sequence = it.sequence + 2"
         );
         transaction.batch_execute(&invalidate).await?;
         if first == 0 {

@@ -69,7 +69,8 @@ const SELECT_OWNER: &str = "SELECT epoch, sequence FROM greenroom_owners WHERE n
 /// sequence numbers, and locks their owner rows until the transaction ends.
 const ADVANCE_SEQUENCE: &str = "
     INSERT INTO greenroom_owners AS it SELECT unnest($1::text[]), $2, 1
-    ON CONFLICT (name) DO UPDATE SET epoch = $2, sequence = it.sequence + 1
+    ON CONFLICT ON CONSTRAINT greenroom_owners_pkey
+    DO UPDATE SET epoch = $2, sequence = it.sequence + 1
     RETURNING name, sequence";
 
 /// The SQL statement that records the shard with which a journal moves.

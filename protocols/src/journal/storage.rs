@@ -137,7 +137,7 @@ pub trait Storage: Send + 'static {
     /// restored by other means than a `Restore`, which records the ID in
     /// each journal. Default: 0.
     ///
-    /// See `docs/protocols/backup.md#cluster-ids-and-fencing-tokens`.
+    /// See `docs/cluster/backup.md#revisions-and-fencing-tokens`.
     fn cluster_id(&self) -> u8 {
         0
     }

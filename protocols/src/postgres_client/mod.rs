@@ -34,10 +34,14 @@ pub use shard_range::ShardRange;
 
 /// The schema of the table that holds the fencing state of each journal and each two-phase commit
 /// participant, and the number of writes of each event or entity store.
+///
+/// `format` fences the earlier releases, whose statements expect a primary key without it. Name
+/// the constraint in `ON CONFLICT`, which also suits a table that one of them has created.
 #[doc(hidden)]
 pub const OWNERS_SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_owners (
-        name text PRIMARY KEY, epoch bigint NOT NULL, sequence bigint NOT NULL
+        name text, epoch bigint NOT NULL, sequence bigint NOT NULL,
+        format smallint DEFAULT 3, PRIMARY KEY (name, format)
     )";
 
 /// The address, credentials and TLS settings of a database. The guide `docs/protocols/postgres.md`
@@ -325,7 +329,7 @@ impl Postgres {
     /// that sagas and coordinators do not reuse the idempotency keys and transaction IDs that were
     /// lost. Default: 0.
     ///
-    /// See `docs/protocols/backup.md#cluster-ids-and-fencing-tokens`.
+    /// See `docs/cluster/backup.md#revisions-and-fencing-tokens`.
     #[must_use]
     pub const fn cluster_id(mut self, id: u8) -> Self {
         self.cluster_id = id;

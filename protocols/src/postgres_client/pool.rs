@@ -388,7 +388,8 @@ impl PostgresPool {
             .await?;
 
         let next = "INSERT INTO greenroom_owners AS it VALUES ('last epoch', $1 + 1, 0)
-            ON CONFLICT (name) DO UPDATE SET epoch = greatest(it.epoch, $1) + 1 RETURNING epoch";
+            ON CONFLICT ON CONSTRAINT greenroom_owners_pkey
+            DO UPDATE SET epoch = greatest(it.epoch, $1) + 1 RETURNING epoch";
 
         let transaction = self.begin().await?;
         let row = transaction

@@ -633,7 +633,8 @@ const SELECT_LOCKS: &str = "
 /// unless a later process has taken over.
 const CLAIM_PARTICIPANT: &str = "
     INSERT INTO greenroom_owners AS it VALUES ('participant ' || $1, $2, 1)
-    ON CONFLICT (name) DO UPDATE SET epoch = $2, sequence = it.sequence + 1 WHERE it.epoch <= $2
+    ON CONFLICT ON CONSTRAINT greenroom_owners_pkey
+    DO UPDATE SET epoch = $2, sequence = it.sequence + 1 WHERE it.epoch <= $2
     RETURNING sequence";
 
 const TOUCH_OWNER: &str = "

@@ -1,5 +1,7 @@
 //! [`Cli`]: the `greenroom` command.
 
+use std::path::{Path, PathBuf};
+
 use greenroom_support::programs::binary;
 use serde_json::Value;
 use tokio::process::Command;
@@ -8,7 +10,11 @@ pub const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
 /// The `greenroom` command with its environment.
 #[derive(Clone, Default)]
-pub struct Cli(Vec<(&'static str, String)>);
+pub struct Cli {
+    env: Vec<(&'static str, String)>,
+    /// `None` for the command of this release.
+    program: Option<PathBuf>,
+}
 
 impl Cli {
     pub fn at(endpoint: &str) -> Self {
@@ -18,14 +24,21 @@ impl Cli {
 
     #[must_use]
     pub fn env(mut self, name: &'static str, value: &str) -> Self {
-        self.0.push((name, value.to_owned()));
+        self.env.push((name, value.to_owned()));
+        self
+    }
+
+    #[must_use]
+    pub fn program(mut self, path: &Path) -> Self {
+        self.program = Some(path.to_owned());
         self
     }
 
     /// Returns the command for `line`, whose arguments are separated by spaces.
     pub fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(binary("greenroom"));
-        command.env_clear().envs(self.0.clone());
+        let program = self.program.clone().unwrap_or_else(|| binary("greenroom"));
+        let mut command = Command::new(program);
+        command.env_clear().envs(self.env.clone());
         command.args(line.split(' ')).kill_on_drop(true);
         command
     }

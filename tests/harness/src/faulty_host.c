@@ -5,12 +5,15 @@
 //   NODE.slow      Each sync takes as many milliseconds longer as the file has bytes.
 //   NODE.ahead     The wall clock is a day ahead.
 //
+// With CRASH_AT_WRITE=N, the node is killed in place of its Nth write or sync of a regular file.
+//
 // Connections of the node nK come from 127.0.1.K, so that a proxy can tell the nodes apart.
 
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
 #include <netinet/in.h>
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -35,6 +38,10 @@ static int is_full(int fd, int is_sync) {
     struct stat file;
     if (fd <= STDERR_FILENO || fstat(fd, &file) != 0 || !S_ISREG(file.st_mode))
         return 0;
+    static _Atomic long writes;
+    const char *crash_at = getenv("CRASH_AT_WRITE");
+    if (crash_at && ++writes >= atol(crash_at))
+        raise(SIGKILL);
     while (size_of("stalled") >= 0)
         usleep(50000);
     long delay = is_sync ? size_of("slow") : 0;

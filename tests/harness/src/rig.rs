@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use greenroom_support::programs::example;
 use greenroom_support::wait::eventually;
-use rustix::process::Signal;
+use rustix::process::{Signal, WaitId, WaitIdOptions, waitid};
 use tempfile::TempDir;
 
 use crate::cli::{Cli, TOKEN};
@@ -180,8 +180,15 @@ impl Rig {
         }
     }
 
-    pub(crate) async fn is_serving(&self, name: &str) -> bool {
+    pub async fn is_serving(&self, name: &str) -> bool {
         self.get(name, "/counters/probe").await.0 == 200 && self.get(name, "/readyz").await.0 == 200
+    }
+
+    pub fn has_exited(&self, name: &str) -> bool {
+        // The process stays a zombie, so that its status can still be collected.
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        let status = waitid(WaitId::Pid(self.process(name).pid()), options);
+        status.expect("the node is a child").is_some()
     }
 
     /// Sends `signal` to a node, and returns whether it then exits with 0.

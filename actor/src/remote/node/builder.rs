@@ -35,10 +35,10 @@ use crate::shutdown_hooks::ShutdownPhase;
 use crate::sync::Mutex;
 use crate::system::System;
 
-/// The range of wire protocol versions that this release supports.
+/// The range of wire protocol versions that this release supports. Both have the same frames.
 const PROTOCOL_VERSIONS: ProtocolVersions = ProtocolVersions {
     oldest: 1,
-    newest: 1,
+    newest: 2,
 };
 
 /// How long shutdown waits for peers to acknowledge the data sent to them.
@@ -55,6 +55,7 @@ pub struct NodeBuilder {
     secret: Option<String>,
     insecure: bool,
     has_listener: bool,
+    versions: ProtocolVersions,
     map_address: AddressMapper,
     trust_policy: TrustFn,
     previous_generation: u64,
@@ -74,6 +75,7 @@ impl NodeBuilder {
             secret: None,
             insecure: false,
             has_listener: true,
+            versions: PROTOCOL_VERSIONS,
             map_address: Arc::new(str::to_owned),
             trust_policy: Box::new(|_| false),
             previous_generation: 0,
@@ -105,6 +107,13 @@ impl NodeBuilder {
     /// address does no harm. Default: `greenroom`.
     pub fn cluster_name(mut self, name: impl Into<String>) -> Self {
         self.cluster_name = name.into();
+        self
+    }
+
+    /// Refuses the nodes of releases that lack the newest version of the protocol.
+    #[doc(hidden)]
+    pub const fn newest_version_only(mut self) -> Self {
+        self.versions.oldest = self.versions.newest;
         self
     }
 
@@ -365,7 +374,7 @@ async fn start(
     let event_sender = spawn_event_publisher(system, events.clone());
 
     let identity = NodeIdentity {
-        versions: PROTOCOL_VERSIONS,
+        versions: builder.versions,
         cluster: builder.cluster_name.into(),
         system: builder.system_name,
         name,

@@ -9,6 +9,7 @@ use crate::codec::CodecError;
 use crate::config_error::ConfigError;
 use crate::discovery::TopicError;
 use crate::refs::AskError;
+use crate::remote::session::VERSION_MISMATCH;
 use crate::runtime::SpawnError;
 
 /// The error of [`NodeBuilder::start`](super::NodeBuilder::start).
@@ -111,6 +112,15 @@ pub enum ConnectError {
     /// This node has left the cluster and makes no more connections.
     #[error("cannot connect: this node has left")]
     Left,
+}
+
+impl ConnectError {
+    /// Returns whether the peer has no version of the protocol in common with this node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_version_mismatch(&self) -> bool {
+        matches!(self, Self::Refused { reason, .. } if reason.starts_with(VERSION_MISMATCH))
+    }
 }
 
 /// The error of [`Peer::spawn`](super::Peer::spawn).

@@ -122,6 +122,9 @@ impl ProtocolVersions {
     }
 }
 
+/// The start of the text of [`HandshakeRefusal::VersionMismatch`].
+pub(in crate::remote) const VERSION_MISMATCH: &str = "incompatible protocol versions";
+
 /// The reason why a node refuses a handshake.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(in crate::remote) enum HandshakeRefusal {
@@ -160,7 +163,7 @@ impl fmt::Display for HandshakeRefusal {
         match self {
             Self::VersionMismatch(first, second) => write!(
                 f,
-                "incompatible protocol versions ({} to {} and {} to {}): upgrade the older node",
+                "{VERSION_MISMATCH} ({} to {} and {} to {}): upgrade the older node",
                 first.oldest, first.newest, second.oldest, second.newest
             ),
             Self::ClusterMismatch([first, second]) => {

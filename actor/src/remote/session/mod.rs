@@ -16,7 +16,7 @@ use event::PeerInfo;
 pub(super) use event::{DeliveryOutcome, Event, Input, Output};
 pub(super) use frame::{
     DuplicateName, Frame, HandshakeRefusal, Hello, NodeIdentity, ProtocolVersions, Resume,
-    SessionPacket,
+    SessionPacket, VERSION_MISMATCH,
 };
 pub(super) use state_machine::Session;
 

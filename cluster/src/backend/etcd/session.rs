@@ -25,7 +25,7 @@ use super::system_key;
 use crate::backend::external::{
     Candidates, Exit, LEASE_SAFETY_FACTOR, Member, Round, Session, delay_start,
 };
-use crate::backend::shared_settings;
+use crate::backend::{old_nodes, shared_settings};
 use crate::config::{Config, EtcdConfig};
 use crate::error::ClusterError;
 use crate::node::LocalNode;
@@ -71,6 +71,7 @@ pub(in crate::backend) async fn join(
     config: &Config,
 ) -> Result<Arc<Member>, ClusterError> {
     let client = Arc::new(Client::new(&config.etcd, &config.cluster_name)?);
+    old_nodes::wait_until_stopped(local, || find_old_node(&client, local)).await?;
 
     let mut outage = None;
     let joined = loop {
@@ -101,6 +102,16 @@ pub(in crate::backend) async fn join(
     Member::join(local, etcd, candidates, session).await
 }
 
+async fn find_old_node(client: &Client, local: &LocalNode) -> Result<Option<String>, ClusterError> {
+    let mut outage = None;
+    loop {
+        match Settings::find_old_node(client).await {
+            Ok(found) => return Ok(found),
+            Err(error) => delay_start::<EtcdSession>(local, &error, &mut outage).await?,
+        }
+    }
+}
+
 /// Stores the system and the settings of the node, or checks them against the stored ones. Only
 /// retry an outer error.
 async fn admit(
@@ -116,6 +127,7 @@ async fn admit(
         shard_count: config.sharding.values().shard_count,
         cluster_id: config.cluster_id,
         has_lost_data: false,
+        is_outdated: false,
     };
 
     match settings.join(client).await? {

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::fmt;
 
-use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp};
+use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, Txn, TxnOp};
 use greenroom_durable::backup;
 use greenroom_protocols::replicated_log::external::StoreError;
 use greenroom_resilience::logging;
@@ -14,7 +14,11 @@ use crate::error::ClusterError;
 const KEY: &str = "settings";
 
 /// The start of its value, with the version of all keys of the cluster.
-const FORMAT_PREFIX: &str = "format=1 ";
+const FORMAT_PREFIX: &str = "format=3 ";
+
+/// The start in formats 1 and 2, whose keys need no other change. Replacing it fences their nodes:
+/// each write requires that the settings have not changed.
+const EARLIER_PREFIX: &str = "format=1 ";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Settings {
@@ -22,6 +26,8 @@ pub(super) struct Settings {
     pub(super) cluster_id: u8,
     /// Whether a node has seen a data loss under this cluster ID.
     pub(super) has_lost_data: bool,
+    /// Whether the nodes of an earlier release can still use the keys.
+    pub(super) is_outdated: bool,
 }
 
 /// The settings with which this node has joined.
@@ -33,13 +39,17 @@ pub(super) struct Joined {
 
 impl Settings {
     fn parse(value: &[u8]) -> Option<Self> {
-        let text = str::from_utf8(value).ok()?.strip_prefix(FORMAT_PREFIX)?;
+        let text = str::from_utf8(value).ok()?;
+        let earlier = text.strip_prefix(EARLIER_PREFIX);
+        let text = earlier.or_else(|| text.strip_prefix(FORMAT_PREFIX))?;
+
         let mut fields = text.split(' ');
         let mut field = |name| fields.next()?.strip_prefix(name);
         Some(Self {
             shard_count: field("shard_count=")?.parse().ok()?,
             cluster_id: field("cluster_id=")?.parse().ok()?,
             has_lost_data: field("has_lost_data=")?.parse().ok()?,
+            is_outdated: earlier.is_some(),
         })
     }
 
@@ -47,6 +57,25 @@ impl Settings {
     pub(super) async fn exist(client: &Client) -> Result<bool, StoreError> {
         let (_, revision) = read(client).await?;
         Ok(revision != 0)
+    }
+
+    /// Describes a registered node, if the keys are those of an earlier release.
+    pub(super) async fn find_old_node(client: &Client) -> Result<Option<String>, StoreError> {
+        let first = GetOptions::new().with_prefix().with_limit(1);
+        let members = TxnOp::get(client.key("members/"), Some(first));
+        let txn = Txn::new().and_then([Joined::get(client), members]);
+        let mut response = client.unchecked_txn(TIMEOUT, txn).await?;
+
+        let stored = response.next_key();
+        let stored = stored.and_then(|stored| Self::parse(stored.value()));
+        if !stored.is_some_and(|stored| stored.is_outdated) {
+            return Ok(None);
+        }
+
+        // A key without a lease would never expire.
+        let member = response.next_key().filter(|member| member.lease() != 0);
+        let key = member.map(|member| String::from_utf8_lossy(member.key()).into_owned());
+        Ok(key.map(|key| format!("a node holds the key {key} in etcd")))
     }
 
     /// Stores these settings, or checks them against the stored ones. Only retry an outer error.
@@ -116,7 +145,7 @@ impl Settings {
                 "cluster.id",
                 format!("the cluster was recovered; set it to {}", stored.cluster_id),
             )),
-            Ordering::Equal => Ok(stored),
+            Ordering::Equal => Ok(self),
         }
     }
 

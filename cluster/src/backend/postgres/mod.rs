@@ -24,6 +24,6 @@ mod view;
 
 pub(super) use database::{Database, list, schema};
 pub(crate) use preparation::Prepared;
-pub(super) use preparation::{check_schema, has_data_of};
+pub(super) use preparation::{check_schema, find_old_node, has_data_of};
 pub(crate) use recovery::raise_cluster_id;
 pub(super) use session::join;

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 
 use greenroom::remote::{NodeBuilder, NodeBuilderExt, NodeKey};
+use greenroom_durable::postgres::Databases;
 use greenroom_protocols::postgres::{Postgres, PostgresError};
 use greenroom_protocols::replicated_log::external::{ClusterState, ClusterTables};
 use tokio::net::lookup_host;
@@ -97,6 +98,27 @@ pub(in crate::backend) async fn check_schema(config: &Config) -> Result<(), Clus
         Err(error @ PostgresError::Mismatch(_)) => Err(explain(config, &error)),
         _ => Ok(()),
     }
+}
+
+/// Describes a running node, if the databases have the format of an earlier release.
+pub(in crate::backend) async fn find_old_node(
+    config: &Config,
+) -> Result<Option<String>, ClusterError> {
+    let list = list(config)?;
+    let find = async {
+        if !config.uses_postgres() || !Databases::are_outdated(&list).await? {
+            return Ok(None);
+        }
+
+        // Any node uses all databases, and no schema is migrated before the first.
+        let (first, _) = &list[0];
+        let is_alone = config.backend() == BackendKind::Postgres;
+        let is_running = Databases::is_in_use(first).await?
+            || (is_alone && ClusterTables::has_running_member(&first.for_tool()).await?);
+        Ok(is_running.then(|| format!("a node uses {}", first.location())))
+    };
+
+    find.await.map_err(|error| explain(config, &error))
 }
 
 /// Returns whether the database has a cluster named `cluster` that may be that of this node.

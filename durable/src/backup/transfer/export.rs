@@ -15,12 +15,12 @@ use greenroom_protocols::journal::{RecordKey, Storage};
 use greenroom_protocols::postgres::{Postgres, ShardRange};
 
 use super::file::{Frame, Progress, Start, Tally, Writer, check_complete};
+use crate::migration::ShardMigrations;
 #[cfg(feature = "postgres")]
 use crate::store::BulkDatabases;
+use crate::store::EntityStoreState;
 use crate::store::bulk::BulkRead;
 use crate::store::record_kind::passes;
-use crate::store::records::{FORMAT, ShardKey, decode};
-use crate::store::{EntityStoreState, UNKNOWN_FORMAT};
 
 /// The settings of an export.
 #[derive(Debug, Default)]
@@ -229,7 +229,6 @@ impl Export {
         writer: &mut Writer<'_>,
         progress: &Progress<'_>,
     ) -> Result<(), Failure> {
-        let head = ShardKey::Head.encode();
         for (name, shards) in source.types()? {
             if self.omitted.contains(&&*name) {
                 continue;
@@ -241,12 +240,11 @@ impl Export {
             })?;
 
             let mut tally = Tally::new(&name, shards, progress);
+            let mut migrations = ShardMigrations::default();
             for pass in passes() {
                 for shard in 0..shards {
                     let mut copy = |key: &[u8], value: &[u8]| {
-                        if key == head && decode(value) != Ok(FORMAT) {
-                            return Err(UNKNOWN_FORMAT.into());
-                        }
+                        let value = &*migrations.record(&name, shard, key, value)?;
 
                         tally.add(shard, key, value);
                         writer.push_record(shard, key, value)

@@ -13,6 +13,7 @@ use serde_bytes::Bytes;
 
 use crate::backup::error::BackupError;
 use crate::backup::frames::{FrameReader, encode_frame};
+use crate::migration::Migration;
 use crate::store::record_kind::is_event;
 use crate::store::records::FORMAT;
 
@@ -20,6 +21,7 @@ const MAGIC: &[u8; 8] = b"GREXPORT";
 
 /// The version of the frames, and in the low half that of the records in them.
 const VERSION: u32 = 1 << 16 | FORMAT;
+const OLDEST_VERSION: u32 = 1 << 16 | 1;
 
 /// The size of the records at which a frame ends.
 const BLOCK_SIZE: usize = 256 << 10;
@@ -252,7 +254,7 @@ fn explain(error: BackupError) -> Failure {
 
 impl<'a> Reader<'a> {
     pub(super) fn new(file: &'a mut dyn Read) -> Result<Self, Failure> {
-        let frames = FrameReader::new(file, MAGIC, VERSION).map_err(explain)?;
+        let frames = FrameReader::new(file, MAGIC, OLDEST_VERSION..=VERSION).map_err(explain)?;
         let mut this = Self {
             frames,
             id: 0,
@@ -289,12 +291,16 @@ impl<'a> Reader<'a> {
         Ok(frame)
     }
 
-    /// Passes the records that follow a [`Frame::Type`] to `visit`, and checks their totals.
+    /// Passes the records that follow a [`Frame::Type`] to `visit` in the newest format, and checks
+    /// their totals.
     pub(super) fn read_type(
         &mut self,
         mut tally: Tally<'_>,
         mut visit: impl FnMut(u32, &[u8], &[u8]) -> Result<(), Failure>,
     ) -> Result<TransferredType, Failure> {
+        let migration = Migration::from_format(self.frames.version & 0xffff);
+        let migration = migration.ok_or_else(|| self.invalid())?;
+
         loop {
             let records = match self.next()? {
                 Frame::Records(records) => records,
@@ -314,7 +320,8 @@ impl<'a> Reader<'a> {
                 }
 
                 tally.add(shard, key, value);
-                visit(shard, key, value)?;
+                let value = migration.record(tally.entity_type, key, value)?;
+                visit(shard, key, &value)?;
             }
         }
     }

@@ -376,7 +376,7 @@ impl Active {
 
     /// Returns the hash that identifies the saga in its idempotency keys, unless its number does.
     pub(super) fn key_cause(&self) -> Option<[u64; 2]> {
-        self.start_message().map(|start| start.seed.hash)
+        self.start_message().and_then(|start| start.seed.cause())
     }
 
     /// Returns the earliest wall time at which any cluster can have started the saga.

@@ -168,8 +168,18 @@ impl Checkpoint {
         newest(&self.tables, &all_keys()).filter_map(|version| match version {
             Ok(version) if version.is_tombstone() => None,
             Ok(version) => Some(Ok((version.key.user_key, version.value))),
-            Err(error) => Some(Err(io_error(error))),
+            Err(error) => Some(Err(self.locate(io_error(error)))),
         })
+    }
+
+    /// Adds the directory of the files to `error`, which does not say in which table it occurred.
+    fn locate(&self, error: io::Error) -> io::Error {
+        match self.files.first().and_then(|file| file.path().parent()) {
+            Some(directory) => {
+                io::Error::new(error.kind(), format!("in {}, {error}", directory.display()))
+            }
+            None => error,
+        }
     }
 }
 

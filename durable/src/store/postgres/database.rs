@@ -40,7 +40,7 @@ const TRANSACTION_SETTINGS: &str = "
     SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
     SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL jit = off";
 
-const CLAIM: &str = "SELECT * FROM greenroom_claim_v1($1, $2, $3, $4, $5, $6, $7, $8, $9)";
+const CLAIM: &str = "SELECT * FROM greenroom_claim_v3($1, $2, $3, $4, $5, $6, $7, $8, $9)";
 
 /// Returns the shards in `$2` and `$3`, and with `$4` all those of the writer `$1`.
 const SELECT_HEADS: &str = "
@@ -110,8 +110,8 @@ impl Database {
             pool,
             schema: postgres.quoted_schema().map(str::to_owned),
             placement: postgres.placement().cloned(),
-            write_sql: format!("SELECT {}", call("greenroom_write_v1", 21)),
-            read_sql: format!("SELECT * FROM {}", call("greenroom_read_v2", 13)),
+            write_sql: format!("SELECT {}", call("greenroom_write_v3", 21)),
+            read_sql: format!("SELECT * FROM {}", call("greenroom_read_v3", 13)),
             id,
             writer: Mutex::default(),
             turn: RwLock::default(),
@@ -119,7 +119,7 @@ impl Database {
         }
     }
 
-    /// Creates the tables, unless they exist. Those of another release are left as they are.
+    /// Creates the tables, unless they exist. Those of a later release are left as they are.
     pub(super) async fn create_tables(&self, postgres: &Postgres) -> Result<(), PostgresError> {
         self.pool.create_schema(postgres).await?;
         self.pool

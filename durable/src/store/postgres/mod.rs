@@ -32,6 +32,7 @@ use greenroom_protocols::postgres::{Postgres, PostgresError};
 use self::database::{Database, MAX_READ_SIZE};
 use super::databases::Databases;
 use super::{EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture};
+use crate::migration::postgres::Migrator;
 
 const CONNECTIONS: usize = 4;
 
@@ -67,7 +68,8 @@ impl PostgresEntityStore {
     /// [`open`](Self::open), they leave the default privileges to the role that runs them.
     pub const SCHEMA_SQL: &'static str = SCHEMA_SQL;
 
-    /// Opens the store, which uses up to four connections.
+    /// Opens the store, which uses up to four connections. It migrates the tables of an earlier
+    /// release, after which the nodes of that release can no longer use them.
     ///
     /// # Errors
     ///
@@ -77,6 +79,11 @@ impl PostgresEntityStore {
     ///
     /// If the future is dropped, the tables may have been created.
     pub async fn open(system: &System, postgres: &Postgres) -> Result<Self, PostgresError> {
+        let migrator = Migrator::new(postgres);
+        if with_timeout(migrator.is_outdated()).await? {
+            Box::pin(migrator.run(SCHEMA_SQL)).await?;
+        }
+
         let database = Database::new(system, postgres);
         with_timeout(database.create_tables(postgres)).await?;
         Ok(Self {

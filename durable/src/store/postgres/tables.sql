@@ -86,7 +86,7 @@ END $$;
 -- Fences `own_writer` and the writers that lose a shard, records each owner unless the stored epoch
 -- is higher, and adds the row `own_number` for the next write. Without a type, it claims nothing.
 -- Epochs are compared as unsigned numbers.
-CREATE OR REPLACE FUNCTION greenroom_claim_v1(
+CREATE OR REPLACE FUNCTION greenroom_claim_v3(
     own_writer bigint, own_number bigint, predecessors bigint[], acknowledged bigint,
     type_name bytea, own_count bigint, claimed integer[], epochs bigint[], tokens bigint[],
     OUT stored_count bigint, OUT was_fenced boolean, OUT write_count bigint
@@ -129,7 +129,7 @@ END $$;
 -- a table grows. `LATERAL` and `OFFSET 0` force one index lookup per range. `tableoid` is needed if
 -- the table has been partitioned. `predecessors` is sorted, and gives the start of an index scan.
 -- With `= ANY` alone, the plan for a table that is empty at first reads all rows of the writer.
-CREATE OR REPLACE FUNCTION greenroom_write_v1(
+CREATE OR REPLACE FUNCTION greenroom_write_v3(
     schema_name text, own_writer bigint, own_number bigint, predecessors bigint[],
     write_types bytea[], write_shards integer[], write_sequences bigint[],
     write_replaces_tails boolean[], write_appends bytea[],
@@ -194,7 +194,7 @@ END $$;
 -- Answers the scans of one call from one snapshot. The arrays of the result have one element for
 -- each scan, except for the keys and values. A record is added if those before it have fewer than
 -- `max_size` bytes, so the first one always is.
-CREATE OR REPLACE FUNCTION greenroom_read_v2(
+CREATE OR REPLACE FUNCTION greenroom_read_v3(
     schema_name text, own_writer bigint, predecessors bigint[], acknowledged bigint,
     is_placed boolean, max_size bigint, type_name bytea, tail_shards integer[],
     scan_shards integer[], lows bytea[], highs bytea[], limits bigint[], skips bytea[],

@@ -37,6 +37,12 @@ impl KeySeed {
         }
     }
 
+    /// Returns what the keys of a saga with this start follow from. A saga from format 1 has none,
+    /// and keeps the keys with its number. Its migration has cleared half of the hash.
+    pub(crate) fn cause(self) -> Option<[u64; 2]> {
+        (self.hash[0] != 0).then_some(self.hash)
+    }
+
     /// Returns the seed of a consequence that `identity` tells from the others of this cause.
     pub(crate) fn child(self, identity: &impl Serialize) -> Self {
         Self::new(&(self.hash, identity), self.earliest)

@@ -64,9 +64,9 @@ pub(crate) use shard::{CallId, ShardKey, StoredCursor, StoredHead, TailEntry};
 
 pub(crate) use super::encode;
 
-/// The version of this format, and of the commands and snapshots of `EntityStoreState`. Rename the
-/// SQL function `greenroom_read_v2` with it, so that a node refuses another format at its start.
-pub(crate) const FORMAT: u32 = 2;
+/// The version of this format, and of the commands and snapshots of `EntityStoreState`. A new one
+/// needs a step in [`migration`](crate::migration).
+pub(crate) const FORMAT: u32 = 3;
 
 // The first byte of a key.
 const HEAD: u8 = 0;

@@ -48,9 +48,11 @@ CREATE TABLE IF NOT EXISTS greenroom_leaders (
     term bigint NOT NULL, version bigint NOT NULL
 );
 
--- The voters of each CRDT replicator, separated by spaces.
+-- The voters of each CRDT replicator, separated by spaces. `format` fences the earlier releases,
+-- as in `greenroom_owners`.
 CREATE TABLE IF NOT EXISTS greenroom_replicators (
-    name text PRIMARY KEY, voters text NOT NULL, version bigint NOT NULL
+    name text, voters text NOT NULL, version bigint NOT NULL,
+    format smallint DEFAULT 3, PRIMARY KEY (name, format)
 );
 
 -- Runs one round of `own_process`, and returns all members and all leaders. A member has no
@@ -58,7 +60,7 @@ CREATE TABLE IF NOT EXISTS greenroom_replicators (
 --
 -- With `known`, the process registers, unless there is a member that it does not know. The other
 -- arrays come in pairs: a key, and the version or the term at which it must still be.
-CREATE OR REPLACE FUNCTION greenroom_round_v1(
+CREATE OR REPLACE FUNCTION greenroom_round_v3(
     schema_name text, own_store text, own_cluster smallint, acknowledged bigint, known bigint[],
     own_process bigint, own_name text, own_generation bigint, own_nonce bigint, own_address text,
     own_key bytea, own_settings text, own_ttl bigint, own_version bigint, own_logs text[],

@@ -26,7 +26,7 @@ const HEALTHS: [Health; 4] = [
 ];
 
 const ROUND_SQL: &str = "
-    SELECT * FROM greenroom_round_v1($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14,
+    SELECT * FROM greenroom_round_v3($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14,
         $15, $16, $17, $18, $19, $20, $21, $22, $23)";
 
 const SELECT_STATE: &str = "
@@ -58,7 +58,8 @@ const READ_VOTERS_SQL: &str = "
 
 const REPLACE_VOTERS_SQL: &str = "
     INSERT INTO greenroom_replicators AS it VALUES ($1, $2, $3 + 1)
-    ON CONFLICT (name) DO UPDATE SET voters = $2, version = $3 + 1 WHERE it.version = $3
+    ON CONFLICT ON CONSTRAINT greenroom_replicators_pkey
+    DO UPDATE SET voters = $2, version = $3 + 1 WHERE it.version = $3
     RETURNING {durable}";
 
 /// The connections of a node to the tables of its cluster.

@@ -12,21 +12,25 @@ use super::statements::{Parameter, Statements, column};
 use super::store::{LogStore, Page, Position, StoreError};
 use crate::postgres_client::{Postgres, PostgresError, PostgresPool};
 
+/// `format` fences the earlier releases, as in `greenroom_owners`.
 const SCHEMA_SQL: &str = "
-    CREATE TABLE IF NOT EXISTS greenroom_logs (log text PRIMARY KEY, last_index bigint NOT NULL);
+    CREATE TABLE IF NOT EXISTS greenroom_logs (
+        log text, last_index bigint NOT NULL, format smallint DEFAULT 3, PRIMARY KEY (log, format)
+    );
     CREATE TABLE IF NOT EXISTS greenroom_log_entries (
         log text, index bigint, entry bytea NOT NULL, PRIMARY KEY (log, index)
     );
     CREATE TABLE IF NOT EXISTS greenroom_log_snapshots (
-        log text PRIMARY KEY, index bigint NOT NULL, trimmed_index bigint NOT NULL,
-        snapshot bytea NOT NULL
+        log text, index bigint NOT NULL, trimmed_index bigint NOT NULL, snapshot bytea NOT NULL,
+        format smallint DEFAULT 3, PRIMARY KEY (log, format)
     )";
 
 /// The lock on the row in `greenroom_logs` makes entries visible in the order of their indexes.
 const APPEND_SQL: &str = "
     WITH head AS (
         INSERT INTO greenroom_logs AS it VALUES ($1, 1)
-        ON CONFLICT (log) DO UPDATE SET last_index = it.last_index + 1 RETURNING last_index
+        ON CONFLICT ON CONSTRAINT greenroom_logs_pkey
+        DO UPDATE SET last_index = it.last_index + 1 RETURNING last_index
     )
     INSERT INTO greenroom_log_entries SELECT $1, last_index, $2 FROM head
     RETURNING index, {durable}";
@@ -54,7 +58,8 @@ const READ_SNAPSHOT_SQL: &str = "
 const WRITE_SNAPSHOT_SQL: &str = "
     WITH saved AS (
         INSERT INTO greenroom_log_snapshots AS it VALUES ($1, $2, 0, $3)
-        ON CONFLICT (log) DO UPDATE SET index = $2, trimmed_index = it.index, snapshot = $3
+        ON CONFLICT ON CONSTRAINT greenroom_log_snapshots_pkey
+        DO UPDATE SET index = $2, trimmed_index = it.index, snapshot = $3
         WHERE it.index < $2 RETURNING trimmed_index
     ), deleted AS (
         DELETE FROM greenroom_log_entries

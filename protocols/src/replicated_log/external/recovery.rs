@@ -58,6 +58,24 @@ impl ClusterTables {
         let expired = wait_for_expiry(&pool).await?;
         within(raise(&pool, cluster_id, &expired)).await
     }
+
+    /// Returns whether a member renews its row. Unless all have left, that takes up to their TTL.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the database is unavailable for 30 s, or the schema has no cluster on PostgreSQL
+    /// alone.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn has_running_member(postgres: &Postgres) -> Result<bool, PostgresError> {
+        match wait_for_expiry(&PostgresPool::new(postgres, 1, "10s")).await {
+            Ok(_) => Ok(false),
+            Err(PostgresError::Mismatch(_)) => Ok(true),
+            Err(error) => Err(error),
+        }
+    }
 }
 
 async fn within<T>(

@@ -50,7 +50,10 @@ impl Statements {
     ) -> Result<Vec<Row>, StoreError> {
         let mut sql = sql.replace("{durable}", DURABLE);
         if let Some(schema) = &self.schema {
-            sql = sql.replace("greenroom_", &format!("{schema}.greenroom_"));
+            sql = sql
+                .replace("greenroom_", &format!("{schema}.greenroom_"))
+                // A constraint belongs to its table, and its name cannot be qualified.
+                .replace(&format!("CONSTRAINT {schema}."), "CONSTRAINT ");
         }
 
         let deadline = Instant::now() + limit;

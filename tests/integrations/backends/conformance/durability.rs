@@ -279,10 +279,15 @@ async fn embedded_raft() {
     check(embedded, &[]).await;
 }
 
-/// The first run was made by the release that wrote the archive. Never change that.
+/// The first run was made by the release that wrote each archive. Never change those.
 #[tokio::test]
 async fn released_formats_of_all_components_stay_readable_smoke() {
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("formats/components-2.tar.gz");
+    read_archive("formats/components-1.tar.gz").await;
+    read_archive("formats/components-2.tar.gz").await;
+}
+
+async fn read_archive(path: &str) {
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
     let tar = |directory: &TempDir, options: &[&str]| {
         let mut command = Command::new("tar");
         command.args(options).arg(&archive).arg(".");
