@@ -4,6 +4,7 @@
 //! a ledger under a lock. The timer sends a bonus to another account.
 
 mod bank;
+mod restore;
 #[cfg(tokio_unstable)]
 mod seeded_tokio;
 

@@ -278,6 +278,7 @@ async fn alert_rules_and_docs_match_the_metrics_of_a_real_node() {
             "pbft",
             "postgres_",
             "projection_",
+            "purge_",
             "timer",
         ];
 

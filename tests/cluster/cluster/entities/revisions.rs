@@ -253,7 +253,8 @@ fn retention_and_deletion_erase_the_events_on_both_sides_of_a_restore() {
         node.ledgers.get(&2).close().await.unwrap();
         node.book(4, 1..=9).await;
 
-        skip(sim, ms(1_000)).await;
+        // A projection that starts as the work is resumed would be paused.
+        skip(sim, ms(20_000)).await;
         add_projection(sim, node.recorder("audit").start_at_oldest()).await;
         let deletion = (floor + 2, Change::Deleted);
         assert_eq!(projected(sim, "audit", 2).await, [deletion]);

@@ -109,7 +109,7 @@ impl Node {
     async fn load(&self, millis: u64) {
         let write = async |key: i64| {
             let ticket = self.tickets.get(&key);
-            for step in key.. {
+            for step in key..i64::MAX {
                 let call = match step % 7 {
                     0 => ticket.discard(),
                     _ => ticket.touch(),
