@@ -33,9 +33,6 @@ mod internals_paxos {}
 #[doc = include_str!("../../docs/internals/raft.md")]
 mod internals_raft {}
 
-#[doc = include_str!("../../docs/protocols/backup.md")]
-mod protocols_backup {}
-
 #[doc = include_str!("../../docs/protocols/cache.md")]
 mod protocols_cache {}
 
