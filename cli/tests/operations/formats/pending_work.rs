@@ -88,6 +88,20 @@ impl Site {
         assert_eq!(commit.await, "2");
     }
 
+    /// A restore may have lost the decision, so the transaction waits for an operator.
+    async fn abort_transaction_in_doubt(&self) {
+        let cli = self.rig.cli("n1");
+        let listed = Wait::DEFAULT.until_ok(async || {
+            let listing = cli.json("transactions list").await;
+            let id = listing["items"][0]["id"].as_str();
+            id.map(str::to_owned).ok_or("no transaction is listed")
+        });
+
+        let id = listed.await;
+        cli.ok(&format!("transactions resolve --force {id} abort"))
+            .await;
+    }
+
     /// Starts the node on recovered data, whose work is paused.
     async fn start_and_resume(&mut self) {
         self.rig.start(&["n1"]).await;
@@ -154,6 +168,7 @@ async fn check_in_place(site: &mut Site, keys: &BTreeSet<String>) {
     if site.backend == Backend::PostgresAlone {
         site.offline().ok("raise-cluster-id 1").await;
         site.start_and_resume().await;
+        site.abort_transaction_in_doubt().await;
     } else {
         site.rig.start(&["n1"]).await;
     }
@@ -207,7 +222,8 @@ async fn in_postgres_and_in_an_export_from_it() {
 
         // This release exports the schema before it has migrated it.
         let export = site.path("export");
-        site.offline().ok(&format!("export {export}")).await;
+        let command = format!("export {export} --leave-journals");
+        site.offline().ok(&command).await;
 
         check_in_place(&mut site, &keys).await;
         check_recovery(&mut site, &format!("import {export}"), &keys).await;
