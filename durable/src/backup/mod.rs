@@ -5,12 +5,12 @@
 //! prepares a node of a new cluster from a backup, and [`force_new_cluster`] from the journals of a
 //! surviving node. For a `Cluster`, use `greenroom::cluster::backup` instead.
 //!
-//! `docs/cluster/backup.md` in the repository has the rules of a restore. Without a `Cluster`, these
-//! are up to you:
+//! `docs/cluster/backup.md` in the repository has the rules of a restore. Without a `Cluster`,
+//! these are up to you:
 //!
-//! - Replicas with different cluster IDs refuse each other, but gossip and shard leases do not check
-//!   the ID. So stop the old nodes first, and give the new ones another `NodeBuilder::cluster_name`.
-//!   The ID of a running cluster is its Raft term divided by 2^36.
+//! - Replicas with different cluster IDs refuse each other, but gossip and shard leases do not. So
+//!   stop the old nodes first, and give the new ones another `NodeBuilder::cluster_name`. The ID of
+//!   a running cluster is its Raft term divided by 2^36.
 //! - A log that the backup lacks needs `ReplicatedLogBuilder::cluster_id` to issue higher tokens.
 //! - Nothing purges deleted data from the files, and a log that is not running is copied with it.
 //! - A backup sees the concurrent writes of only its own node, so back up a `PostgresStorage` that

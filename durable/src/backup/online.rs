@@ -139,8 +139,8 @@ impl<'a> Chunks<'a> {
 ///
 /// It first waits until each log that runs on `journals` has caught up with its leader. The
 /// backup then has every write that was acknowledged before the call. Local journals are cut at one
-/// instant, and each log at its own. A log can end with commands that were never acknowledged, which
-/// a restore commits. The node never waits for `writer`.
+/// instant, and each log at its own. A log can end with commands that were never acknowledged,
+/// which a restore commits. The node never waits for `writer`.
 ///
 /// # Errors
 ///

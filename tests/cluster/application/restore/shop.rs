@@ -178,7 +178,7 @@ async fn setup(cluster: Cluster, outside: Outside) -> Result<Shop, Failure> {
     cluster.project(statements).await?;
 
     cluster.coordinator().await?;
-    let branch = match cluster.node().name().to_string().as_str() {
+    let branch = match cluster.node().name() {
         "n1" => Some(branch(&cluster, &BRANCHES[0]).await?),
         "n2" => Some(branch(&cluster, &BRANCHES[1]).await?),
         _ => None,
