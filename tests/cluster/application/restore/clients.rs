@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::future::pending;
 use std::time::Duration;
 
 use greenroom::durable::{CommandError, InboxMessage, Update};
@@ -28,6 +29,28 @@ pub(super) enum Kind {
     Transfer,
     /// A transfer of which one branch may miss the decision.
     InterruptedTransfer,
+    /// A transfer of which the first branch crashes after its vote. It lasts until the loss.
+    HalfTransfer,
+}
+
+impl Kind {
+    /// The kinds of the steady load, each as often as it occurs.
+    const LOAD: [Self; 10] = [
+        Self::Payment,
+        Self::Payment,
+        Self::Row,
+        Self::Row,
+        Self::PaidOrder,
+        Self::PaidOrder,
+        Self::PaidOrder,
+        Self::UnpaidOrder,
+        Self::Transfer,
+        Self::InterruptedTransfer,
+    ];
+
+    pub(super) fn random(rng: &mut SeededRng) -> Self {
+        Self::LOAD[rng.random_below(Self::LOAD.len() as u64) as usize]
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -39,23 +62,9 @@ pub(super) struct Request {
 }
 
 impl Request {
-    pub(super) fn random(number: u32, rng: &mut SeededRng) -> Self {
-        use Kind::{InterruptedTransfer, PaidOrder, Payment, Row, Transfer, UnpaidOrder};
-
-        let kinds = [
-            [Payment, Payment, Row, Row, PaidOrder],
-            [
-                PaidOrder,
-                PaidOrder,
-                UnpaidOrder,
-                Transfer,
-                InterruptedTransfer,
-            ],
-        ];
-        let kinds = kinds.as_flattened();
-        let kind = kinds[rng.random_below(kinds.len() as u64) as usize];
+    pub(super) fn new(number: u32, kind: Kind, rng: &mut SeededRng) -> Self {
         let longest = match kind {
-            InterruptedTransfer => Duration::from_millis(40),
+            Kind::InterruptedTransfer => Duration::from_millis(40),
             _ => 3 * SECOND,
         };
 
@@ -100,6 +109,19 @@ impl Clients<'_> {
                 };
                 tokio::join!(self.transfer(number), cut_off);
             }
+            Kind::HalfTransfer => {
+                // The delay leaves the first vote the time to get out.
+                let delay = ClusterFault::Delay(2, Duration::from_millis(100));
+                self.sim.inject(delay);
+
+                let crash = async {
+                    self.wait_for_vote(1, number).await;
+                    self.wait_for_vote(2, number).await;
+                    self.sim.inject(ClusterFault::Crash(1));
+                    pending::<()>().await;
+                };
+                tokio::join!(self.transfer(number), crash);
+            }
         }
     }
 
@@ -128,6 +150,20 @@ impl Clients<'_> {
             result => result,
         };
         self.sim.retry(signal).await;
+    }
+
+    async fn wait_for_vote(&self, node: usize, transfer: u32) {
+        let row = transfer.to_string();
+        let has_voted = async |shop: &Shop| {
+            let in_doubt = shop.branch.as_ref()?.participant.in_doubt().await.ok()?;
+            in_doubt
+                .into_iter()
+                .find(|voted| voted.locks.contains(&row))
+        };
+
+        while self.sim.call(node, has_voted).await.flatten().is_none() {
+            sleep(Duration::from_millis(1)).await;
+        }
     }
 
     /// Tries once. Whether it commits is up to the faults.

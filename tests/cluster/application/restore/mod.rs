@@ -12,11 +12,11 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures::future::{join, join_all, join3};
+use futures::future::{join, join_all, join3, join4};
 use greenroom::testkit::{ClusterFault, MemoryInbox, SimulatedCluster};
 use greenroom::unstable::machine::SeededRng;
 use greenroom_support::wait::eventually;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use self::clients::{Clients, Kind, Request, Subscriber};
 use self::operator::Operator;
@@ -88,8 +88,13 @@ impl<'a> Run<'a> {
     }
 
     fn new_request(&self) -> Request {
+        let kind = Kind::random(&mut self.rng.borrow_mut());
+        self.new_request_of(kind)
+    }
+
+    fn new_request_of(&self, kind: Kind) -> Request {
         let mut requests = self.requests.borrow_mut();
-        let request = Request::random(requests.len() as u32, &mut self.rng.borrow_mut());
+        let request = Request::new(requests.len() as u32, kind, &mut self.rng.borrow_mut());
         requests.push(request);
         request
     }
@@ -148,6 +153,12 @@ impl<'a> Run<'a> {
         let backups = async {
             let backups = join(backup, inbox_backup).await;
             sleep(self.moment(period)).await;
+
+            // Chance alone seldom loses the cluster between the two commits of a transfer.
+            if self.toss() {
+                let request = self.new_request_of(Kind::HalfTransfer);
+                _ = timeout(2 * SECOND, self.clients.send(request)).await;
+            }
             backups
         };
 
@@ -208,8 +219,15 @@ impl<'a> Run<'a> {
                 self.sim.inject_random_faults(5 * SECOND).await;
             }
         };
+        // While the second branch is down, the first cannot ask it for an outcome.
+        let late_branch = async {
+            if self.toss() {
+                let crash = ClusterFault::Crash(2);
+                self.sim.inject_for(crash, 25 * SECOND).await;
+            }
+        };
         let new_requests = self.serve(REQUESTS / 2, &self.clients.owed);
-        join3(runbook, faults, new_requests).await;
+        join4(runbook, faults, late_branch, new_requests).await;
 
         // The unpaid orders time out.
         self.drain().await;
