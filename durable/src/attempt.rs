@@ -44,6 +44,10 @@ pub struct Task {
     /// | A task without one, or a message | Method, recipient and arguments |
     /// | A saga | ID |
     /// | A timer | Name, and time if it is set with `Schedule::at` |
+    ///
+    /// A call with a request ID needs less, so that its work may depend on the state and the clock.
+    /// Its only task of a method, its only message to an entity and its only saga of a name are
+    /// recognized whatever their arguments or ID, and its timers by their names.
     pub idempotency_key: String,
     /// The number of the attempt, from 1. One that a crash or a shutdown has interrupted counts.
     pub attempt: u32,
@@ -130,7 +134,8 @@ pub enum TaskError {
         /// If `false`, it has had no effect.
         may_have_run: bool,
     },
-    /// It has taken effect, but its result is too large or cannot be encoded.
+    /// It has taken effect, but its result is too large, cannot be encoded, or was skipped by an
+    /// operator.
     #[error("completed, but the result is lost: {0}")]
     ResultLost(String),
 }

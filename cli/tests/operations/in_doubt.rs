@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use greenroom::cluster::backup::force_new_cluster;
-use greenroom::durable::Task;
+use greenroom::durable::{Schedule, Task};
 use greenroom::prelude::*;
 use greenroom::saga::{SagaDefinition, SagaSignal, Sagas, StepContext, StepError};
 use greenroom::two_phase::{
@@ -27,6 +27,15 @@ impl Customer {
     fn greet(&self, ctx: &mut EntityContext<Self>) {
         ctx.run().mail();
     }
+
+    #[message]
+    fn forget_after(&self, seconds: u64, ctx: &mut EntityContext<Self>) {
+        let delay = Schedule::after(Duration::from_secs(seconds));
+        ctx.set_timer(format!("after {seconds} s"), delay).forget();
+    }
+
+    #[message]
+    fn forget(&self) {}
 
     #[task]
     async fn mail(&self, _task: Task) -> Result<(), StepError> {
@@ -119,7 +128,10 @@ async fn listed_commands_decide_all_work_in_doubt() {
     resource.0.lock().unwrap().truncate(1);
     let transaction = resource.records()[0].id().to_string();
 
-    let (cluster, _, orders) = start(dir.path(), 1).await;
+    let (cluster, customers, orders) = start(dir.path(), 1).await;
+    for seconds in [0, 3_600] {
+        customers.get("bob").forget_after(seconds).await.unwrap();
+    }
     cluster
         .participant(&north, Arc::clone(&resource))
         .await
@@ -131,13 +143,22 @@ async fn listed_commands_decide_all_work_in_doubt() {
     let kinds: Vec<_> = items.iter().map(|item| item["kind"].clone()).collect();
     assert_eq!(
         kinds,
-        ["transaction", "saga", "saga", "saga", "task", "pause"]
+        [
+            "transaction",
+            "saga",
+            "saga",
+            "saga",
+            "task",
+            "timer",
+            "pause"
+        ]
     );
     assert_contains(
         &cli.ok("in-doubt").await,
         &[
             &format!("transaction {transaction}\n  prepared at north; no word from south"),
             "saga orders/bob",
+            "timer customers/bob\n  \"after 0 s\" is due",
             items[2]["idempotency_keys"][0].as_str().unwrap(),
             items[4]["idempotency_keys"][0].as_str().unwrap(),
             r"greenroom sagas cancel -- orders '-ann'\''s'  #",
@@ -147,7 +168,7 @@ async fn listed_commands_decide_all_work_in_doubt() {
 
     cli.ok("sagas force-finish -- orders -ann's completed")
         .await;
-    for (item, choice) in [(0, 0), (2, 1), (4, 0), (5, 0)] {
+    for (item, choice) in [(0, 0), (2, 1), (4, 0), (5, 0), (6, 0)] {
         let line = items[item]["commands"][choice].as_str().unwrap();
         let (command, _comment) = line.split_once("  #").unwrap();
         cli.ok(command.strip_prefix("greenroom ").unwrap()).await;

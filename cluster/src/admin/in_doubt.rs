@@ -27,6 +27,9 @@ type Part = Result<Listing<InDoubtWork>, String>;
 pub(super) async fn list(State(cluster): State<Cluster>) -> ApiResult<Listing<InDoubtWork>> {
     let mut parts = vec![list_transactions(&cluster).await];
     let mut warnings = Vec::new();
+    let sharding = cluster.backend().sharding();
+    let pause = sharding.and_then(|sharding| sharding.pause_reason());
+    let is_paused = pause == Some(PauseReason::Restore);
 
     match cluster.entity_runtime().await {
         Ok(runtime) => {
@@ -38,6 +41,9 @@ pub(super) async fn list(State(cluster): State<Cluster>) -> ApiResult<Listing<In
                 .map(|name| list_sagas(&cluster, &runtime, name));
             parts.extend(join_all(sagas).await);
             parts.push(list_tasks(&runtime).await);
+            if is_paused {
+                parts.push(list_timers(&runtime).await);
+            }
             #[cfg(any(feature = "postgres", feature = "testkit"))]
             parts.push(list_inbox_gap(&runtime).await);
         }
@@ -47,8 +53,7 @@ pub(super) async fn list(State(cluster): State<Cluster>) -> ApiResult<Listing<In
     }
 
     let mut all = Listing::concat(parts, warnings);
-    let sharding = cluster.backend().sharding();
-    if sharding.and_then(|sharding| sharding.pause_reason()) == Some(PauseReason::Restore) {
+    if is_paused {
         all.items.push(InDoubtWork {
             commands: vec!["greenroom tasks resume  # once the list is checked".to_owned()],
             ..work("pause", "", "timers, tasks and sagas are paused".to_owned())
@@ -115,6 +120,22 @@ fn describe_task(task: TaskInfo) -> InDoubtWork {
         commands: vec![command("tasks cancel", &[&task.id], condition)],
         ..work("task", &task.id, details)
     }
+}
+
+/// Lists the timers that fire when the work is resumed. One may undo what the restore has lost.
+async fn list_timers(runtime: &EntityRuntime) -> Part {
+    let timers = runtime.due_timers(MAX_LISTED + 1).await;
+    let timers = timers.map_err(|error| format!("cannot list the timers: {error}"))?;
+
+    let describe = |[entity_type, key, name]: [String; 3]| {
+        let details = format!("{name:?} is due, and fires when the work is resumed");
+        let condition = "to see whether it lacks a command that would cancel the timer";
+        InDoubtWork {
+            commands: vec![command("entity show", &[&entity_type, &key], condition)],
+            ..work("timer", &format!("{entity_type}/{key}"), details)
+        }
+    };
+    Ok(limited("timers", timers.into_iter().map(describe)))
 }
 
 /// Returns a handle that is good for all requests that decode nothing.
@@ -186,7 +207,11 @@ fn describe_saga(cluster: &Cluster, name: &str, saga: ActiveSaga) -> InDoubtWork
             &[name, id],
             "if it has got no further than this",
         ),
-        command("sagas cancel", &[name, id], "to compensate it now"),
+        command(
+            "sagas cancel",
+            &[name, id],
+            "if it was compensated, or must be",
+        ),
     ];
     InDoubtWork {
         commands,

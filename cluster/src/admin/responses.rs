@@ -208,9 +208,10 @@ pub struct InDoubtTransaction {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct InDoubtWork {
-    /// `task`, `saga`, `transaction`, `inbox`, or `pause` until the work is resumed.
+    /// `task`, `timer`, `saga`, `transaction`, `inbox`, or `pause` until the work is resumed.
     pub kind: String,
-    /// The ID of a task or a transaction, or `NAME/ID` for a saga. Empty for the other kinds.
+    /// The ID of a task or a transaction, `NAME/ID` for a saga, or `TYPE/KEY` for a timer. Empty
+    /// for the other kinds.
     pub id: String,
     /// How far the restored data says that it has got.
     pub details: String,

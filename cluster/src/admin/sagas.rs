@@ -292,7 +292,9 @@ pub(super) async fn control_local(
         Ok(false) => Err(ApiError::not_found(format!(
             "saga {id:?} of {name:?} does not exist, has finished, or can no longer be cancelled"
         ))),
-        Err(error @ SagaError::Suspended { .. }) => Err(ApiError::refused(error)),
+        Err(error @ (SagaError::Suspended { .. } | SagaError::RestoredStep(_))) => {
+            Err(ApiError::refused(error))
+        }
         Err(error) => Err(ApiError::unavailable(error)),
     }
 }

@@ -9,6 +9,7 @@ use crate::error::CommandError;
 use crate::handle::MAX_SCANS;
 use crate::runtime::EntityRuntime;
 use crate::sagas::TYPE_PREFIX;
+use crate::schedule::unix_millis;
 use crate::store::Scan;
 use crate::store::records::{
     Address, Destination, EntityKeys, Position, Queued, ShardKey, StoredSnapshot, decode,
@@ -168,6 +169,42 @@ impl EntityRuntime {
         let mut visit = |value: &[u8]| Ok(visit_task(decode(value)?));
         self.visit_shards(name, TaskKey::all(), None, &mut visit)
             .await
+    }
+
+    /// Returns the type, the key and the name of up to `limit` timers that are due.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store or the shard coordinator is unavailable.
+    #[doc(hidden)]
+    pub async fn due_timers(&self, limit: usize) -> Result<Vec<[String; 3]>, CommandError> {
+        let now = unix_millis(self.sharding().wall_time());
+        let [first, end] =
+            [1, now + 1].map(|due| ShardKey::Queue(Position::first_at(due)).encode());
+
+        let mut timers = Vec::new();
+        for name in self.entity_types().await? {
+            // The waits of sagas are listed with those.
+            if name.starts_with(TYPE_PREFIX) {
+                continue;
+            }
+
+            let mut visit = |value: &[u8]| {
+                if timers.len() == limit {
+                    return Ok(ControlFlow::Break(()));
+                }
+                if let Queued::Message { to, body, .. } = decode(value)?
+                    && let Some(timer) = &body.timer
+                {
+                    timers.push([name.clone(), to.key.to_string(), timer.name.clone()]);
+                }
+                Ok(ControlFlow::Continue(()))
+            };
+            self.visit_shards(&name, first.clone()..end.clone(), None, &mut visit)
+                .await?;
+        }
+
+        Ok(timers)
     }
 
     /// Visits what the entities `name` have queued, including what is parked. Without

@@ -22,6 +22,7 @@ use super::state_reader::skip_sent;
 use crate::cursor::rounds::Part;
 use crate::cursor::states::revision_of;
 use crate::engine::undelivered;
+use crate::entity::context::causes::{Cause, Identity};
 use crate::entity::context::{Changes, NewMessage, Outgoing};
 use crate::entity::definition::DurableEntity;
 use crate::entity::keys::MAX_KEY_LEN;
@@ -32,7 +33,7 @@ use crate::shard::queue::projection_of;
 use crate::store::Scan;
 use crate::store::provenance::ImportedCursor;
 use crate::store::records::{
-    ProjectedKeys, Queued, ShardKey, StoredCursor, decode, encode, successor,
+    KeySeed, ProjectedKeys, Queued, ShardKey, StoredCursor, decode, encode, successor,
 };
 use crate::wire::Refusal;
 
@@ -141,12 +142,11 @@ impl Projector {
         let key_size = part.scanned.as_ref().map_or(0, |_| MAX_KEY_LEN);
         let limit = limit.saturating_sub(CURSOR_SIZE + imported_size + key_size);
 
-        let floor = revision_floor(part);
         let mut commit = Commit::default();
         let mut count = 0;
         let mut result = Ok(());
         for item in &part.items {
-            match messages_of(handler, item, floor, &shard, &sender, name, limit) {
+            match messages_of(handler, item, part, &shard, &sender, name, limit) {
                 Ok(messages) if commit.size + messages.size > limit => break,
                 Ok(messages) => commit.append(messages),
                 Err(error) => {
@@ -189,7 +189,7 @@ impl Projector {
 fn messages_of(
     handler: &SendHandler,
     item: &Item,
-    floor: u64,
+    part: &Part,
     shard: &OwnedShard,
     sender: &Arc<str>,
     name: &str,
@@ -201,14 +201,21 @@ fn messages_of(
     }
 
     let outbox = Outbox(Mutex::default());
+    let floor = revision_floor(part);
     let handled = catch_panic(|| handler(item, floor, &outbox)).map_err(Refusal::failed)??;
     let changes = outbox.0.into_inner();
     if let Some(error) = changes.error.or_else(|| handled.err()) {
         return Err(Refusal::failed(error));
     }
 
-    for NewMessage { to, body, .. } in changes.messages {
-        let context = shard.context();
+    // A restored cluster projects the item again, and its tasks must get the keys that they had.
+    let context = shard.context();
+    let number = revision_of(item).unwrap_or(item.number);
+    let seed = KeySeed::new(&("projected", name, part.generation, number), context.now);
+    let mut cause = Cause::new(shard.engine.name(), &item.entity, Some(seed));
+
+    for NewMessage { to, mut body, hash } in changes.messages {
+        body.seed = cause.derive(|| Identity::Message(&to, hash));
         context.enqueue_message(&mut commit, Arc::clone(sender), to, body);
     }
 

@@ -37,6 +37,8 @@ pub(crate) struct AnyDefinition {
     pub(crate) step_configs: Vec<StepConfig>,
     pub(crate) version: u32,
     pub(crate) steps: Vec<StepHandlers<AnyInput>>,
+    /// Whether the result may be more than `()`.
+    pub(crate) has_result: bool,
     pub(super) decode: Box<DecodeFn>,
     pub(super) is_repeat: Box<CompareFn>,
     pub(super) canonical: Box<CanonicalFn>,
@@ -194,6 +196,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Definition<I> {
             step_configs: self.step_configs,
             version,
             steps,
+            has_result: self.has_result,
             migrate_result: self.parts.migrate_result,
             decode: Box::new(move |saga, record| SagaInput::decode(saga, record, version, migrate)),
             is_repeat: Box::new(move |stored, input| {

@@ -129,6 +129,8 @@ pub(super) struct Definition<I> {
     /// The settings of each step.
     pub(super) step_configs: Vec<StepConfig>,
     pub(super) parts: Parts<I>,
+    /// Whether the result is more than `()`.
+    pub(super) has_result: bool,
     /// Earlier definitions that unfinished sagas may still use.
     pub(super) previous_versions: Vec<Self>,
 }
@@ -675,6 +677,7 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
             declared,
             step_configs,
             parts,
+            has_result: size_of::<O>() > 0,
             previous_versions: Vec::new(),
         };
         let result = PhantomData;

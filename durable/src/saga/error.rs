@@ -101,6 +101,13 @@ pub enum SagaError {
         /// The time to wait before repeating the call.
         retry_after: Duration,
     },
+    /// [`force_finish`](super::Sagas::force_finish) would skip the step with this name, or its
+    /// compensation, although a restore has taken its entity back to before that.
+    #[error(
+        "step `{0}` is on an entity, which was restored too and would disagree with this outcome; \
+         send the saga's lost signal again to complete it, or cancel it to compensate it"
+    )]
+    RestoredStep(String),
     /// The definition of a choreography has a step with this name that it cannot run.
     #[error(
         "step `{0}` waits or is on an entity, which a choreography does not support; run the \

@@ -379,7 +379,8 @@ impl<I, O> Sagas<I, O> {
     ///
     /// # Errors
     ///
-    /// Same as [`cancel`](Self::cancel).
+    /// Same as [`cancel`](Self::cancel). Returns [`SagaError::RestoredStep`] if the saga is in
+    /// doubt, and a step on an entity does not agree with `outcome`.
     ///
     /// # Cancel safety
     ///

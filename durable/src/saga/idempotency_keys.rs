@@ -1,7 +1,6 @@
 //! [`Executor`]: numbers the runs of sagas, and issues their idempotency keys.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use greenroom::System;
 use greenroom_protocols_core::saga::IdempotencyKey;
@@ -16,10 +15,6 @@ const MAX_OPEN_RANGES: usize = 32;
 /// The ranges are computed again once this fraction of the open runs has ended, so that the cost
 /// per run is constant.
 const REFRESH_DIVISOR: usize = 16;
-
-/// For how long after its retention the ID of a saga leaves a trace, which gives the next saga with
-/// that ID and input other keys. It covers an ID that is used once a year.
-pub(super) const TRACE_RETENTION: Duration = Duration::from_hours(400 * 24);
 
 /// Returns the cause in the keys of a saga with the start `hash`, if the saga with the number
 /// `previous` has had the same one. The first half stays the same.

@@ -90,6 +90,7 @@ impl StandIn {
 
         let unused = || CodecError::new("only the current definition decodes inputs");
         let definition = Arc::new(AnyDefinition {
+            has_result: true,
             graph,
             names,
             fingerprint,

@@ -10,7 +10,7 @@ use super::pending_tasks::MovedTasks;
 use super::snapshots::snapshot_record;
 use super::{Activation, run_user_code};
 use crate::entity::context::causes::{Cause, Identity};
-use crate::entity::context::{Events, NewMessage, NewTimer, Scope};
+use crate::entity::context::{Changes, Events, NewMessage, NewTimer, Scope};
 use crate::entity::host::EntityHost;
 use crate::handle::OwnedShard;
 use crate::schedule::Repeat;
@@ -78,8 +78,13 @@ impl Activation {
         let has_new_revision = prepared.revision > self.revision;
 
         let seed = starts_work.then(|| self.seed_of(origin, shard, key, commit));
-        let cause = &mut Cause::new(host.name(), key, seed.flatten());
+        let seed = seed.flatten();
+        let cause = &mut Cause::new(host.name(), key, seed);
         let scope = self.instance.scope();
+        if seed.is_some() && matches!(origin, Origin::Call { .. }) {
+            cause.set_request(identities(scope.changes.get_mut()));
+        }
+
         prepared.moved_tasks = scope.prepare_tasks(shard, key, cause, commit)?;
         prepare_messages(scope, shard, key, cause, commit);
         let has_more_timers = prepare_timers(scope, shard, key, cause, &mut prepared, commit)?;
@@ -261,6 +266,15 @@ impl Activation {
             .map(|follower| (follower, updates.clone()))
             .collect()
     }
+}
+
+/// Returns the identities of the new tasks and messages.
+fn identities(changes: &Changes) -> impl Iterator<Item = Identity<'_>> {
+    let tasks = changes.task_changes.iter().flat_map(|tasks| &tasks.started);
+    let tasks = tasks.map(|task| Identity::of_task(&task.summary));
+
+    let messages = changes.messages.iter();
+    tasks.chain(messages.map(|message| Identity::Message(&message.to, message.hash)))
 }
 
 /// Adds the messages of a command to `commit`.

@@ -13,8 +13,6 @@
 //! A trace ends at the time in its key, and not when it is deleted. A restore brings back traces
 //! that the lost cluster has deleted, and pauses their deletion.
 
-use std::time::Duration;
-
 use greenroom::codec::CodecError;
 
 use crate::handle::OwnedShard;
@@ -22,10 +20,6 @@ use crate::schedule::{MAX_MILLIS, millis};
 use crate::shard::commit::Commit;
 use crate::store::Page;
 use crate::store::records::{EntityKeys, KeySeed, TailEntry, TraceKeys, decode, encode};
-
-/// For how long a trace outlasts the retention of its ID. It covers an ID that is used every year,
-/// such as the name of a month.
-const TRACE_LIFETIME: Duration = Duration::from_hours(400 * 24);
 
 /// One use of a request ID with one command.
 #[derive(Clone, Copy)]
@@ -75,7 +69,7 @@ impl RequestUse {
     /// Adds its trace to `commit`.
     pub(super) fn add_trace(self, shard: &OwnedShard, entity: &str, now: u64, commit: &mut Commit) {
         let retention = shard.settings().config.request_retention;
-        let lifetime = millis(retention.saturating_add(TRACE_LIFETIME));
+        let lifetime = millis(retention.saturating_add(KeySeed::TRACE_LIFETIME));
         let due = now.saturating_add(lifetime).min(MAX_MILLIS);
 
         // The latest trace must come first, even if the clock or the retention has gone back.

@@ -8,6 +8,10 @@
 //! the work from the command's other work. That is never its place in the command: if the restored
 //! state differs, one task would get the key of another, and be lost.
 //!
+//! A request is the exception, because its client repeats it to an entity that has lost other
+//! changes. Its only task of a method is the one that it has started before, even if the arguments
+//! have another invoice number or time by now. The same holds for its other work.
+//!
 //! A cause counts only if it cannot happen twice without a restore. Other work is identified by its
 //! own ID, which never repeats.
 
@@ -18,7 +22,8 @@ use greenroom::codec::{self, CodecError};
 use serde::Serialize;
 
 use crate::entity::definition::DurableEntity;
-use crate::store::records::{Address, KeySeed, MessageId, digest};
+use crate::store::records::{Address, Destination, KeySeed, MessageId, digest, encode};
+use crate::store::task_records::TaskSummary;
 
 /// The command of a task or a message.
 pub(super) struct HashedCommand {
@@ -47,6 +52,10 @@ pub(crate) enum Identity<'a> {
     /// The name, and the time if the schedule names one. After a restore, a timer that sets itself
     /// for the next period would otherwise give that the keys of a period that has passed.
     Timer(&'a str, Option<u64>),
+    /// The kind of a request's only task of that kind without a name.
+    OnlyTask(&'a str),
+    /// The name of the sagas of which a request starts only one.
+    OnlySaga(&'a Destination),
 }
 
 pub(crate) struct Cause<'a> {
@@ -56,6 +65,8 @@ pub(crate) struct Cause<'a> {
     seed: Option<KeySeed>,
     /// How often each identity has been used.
     uses: BTreeMap<[u64; 2], u32>,
+    /// For a request, how much of its work has each [outline](Identity::outline).
+    outlines: Option<BTreeMap<[u64; 2], u32>>,
 }
 
 impl<'a> Cause<'a> {
@@ -65,6 +76,15 @@ impl<'a> Cause<'a> {
             key,
             seed,
             uses: BTreeMap::new(),
+            outlines: None,
+        }
+    }
+
+    /// Notes that the command is a request, and starts the tasks and messages in `work`.
+    pub(crate) fn set_request<'b>(&mut self, work: impl Iterator<Item = Identity<'b>>) {
+        let outlines = self.outlines.insert(BTreeMap::new());
+        for outline in work.filter_map(|identity| identity.outline()) {
+            *outlines.entry(digest(&encode(&outline))).or_default() += 1;
         }
     }
 
@@ -73,11 +93,26 @@ impl<'a> Cause<'a> {
         &mut self,
         identity: impl FnOnce() -> Identity<'b>,
     ) -> Option<KeySeed> {
-        let seed = self.seed?.child(&(self.entity_type, self.key, identity()));
+        let parent = self.seed?;
+        let identity = self.shorten(identity());
+        let seed = parent.child(&(self.entity_type, self.key, identity));
 
         let uses = self.uses.entry(seed.hash).or_default();
         *uses += 1;
         Some(if *uses == 1 { seed } else { seed.child(uses) })
+    }
+
+    /// Returns the outline of `identity`, if that tells it from the other work of a request.
+    fn shorten<'b>(&self, identity: Identity<'b>) -> Identity<'b> {
+        let Some(outlines) = &self.outlines else {
+            return identity;
+        };
+
+        let is_unique = |outline: &Identity<'_>| {
+            let count = outlines.get(&digest(&encode(outline)));
+            count.is_none_or(|count| *count == 1)
+        };
+        identity.outline().filter(is_unique).unwrap_or(identity)
     }
 
     /// Returns the seed of work without a cause, which has the ID `id` and starts at `now`.
@@ -87,11 +122,23 @@ impl<'a> Cause<'a> {
 }
 
 impl<'a> Identity<'a> {
-    pub(super) fn of_task(kind: &'a str, name: &'a str, arguments: [u64; 2]) -> Self {
-        if name.is_empty() {
-            Self::Task(kind, arguments)
+    /// Returns the identity without the parts that the state or the clock may have supplied.
+    const fn outline(&self) -> Option<Self> {
+        Some(match *self {
+            Self::Task(kind, _) => Self::OnlyTask(kind),
+            Self::Message(to, Some(_)) => Self::Message(to, None),
+            Self::Message(to, None) => Self::OnlySaga(&to.destination),
+            Self::Timer(name, _) => Self::Timer(name, None),
+            Self::NamedTask(..) | Self::OnlyTask(_) | Self::OnlySaga(_) => return None,
+        })
+    }
+
+    /// Returns that of a new `task`, whose seed still is the hash of its arguments.
+    pub(crate) fn of_task(task: &'a TaskSummary) -> Self {
+        if task.name.is_empty() {
+            Self::Task(&task.kind, task.seed.hash)
         } else {
-            Self::NamedTask(kind, name)
+            Self::NamedTask(&task.kind, &task.name)
         }
     }
 }

@@ -1,6 +1,6 @@
 //! [`EntityContext`]: the state of an entity, and the changes that one command makes.
 
-pub(super) mod causes;
+pub(crate) mod causes;
 pub(crate) mod starts;
 mod task_changes;
 #[cfg(feature = "testkit")]

@@ -141,8 +141,7 @@ pub(super) fn is_current(names: &TaskNames, task: &StoredTask, index: usize) -> 
 /// Gives a new task its entity, its ID, its idempotency key, and a name if it has none.
 fn identify(task: &mut StoredTask, entity: &Arc<str>, id: MessageId, cause: &mut Cause<'_>) {
     let summary = &mut task.summary;
-    let derived =
-        cause.derive(|| Identity::of_task(&summary.kind, &summary.name, summary.seed.hash));
+    let derived = cause.derive(|| Identity::of_task(summary));
 
     summary.seed = derived.unwrap_or_else(|| cause.unique(id, summary.started_at));
     summary.entity = Arc::clone(entity);

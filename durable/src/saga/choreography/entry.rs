@@ -12,8 +12,9 @@ use super::participant::{Participant, ParticipantCommand, Saga};
 use super::runs::{Runs, RunsCommand};
 use crate::entity::context::EntityContext;
 use crate::entity::definition::{CommandTarget, DurableEntity, NoEvents, Output};
-use crate::saga::idempotency_keys::{TRACE_RETENTION, after_use};
+use crate::saga::idempotency_keys::after_use;
 use crate::schedule::Schedule;
+use crate::store::records::KeySeed;
 
 /// A caller that waits for the outcome must be able to read it.
 const MIN_RETENTION: Duration = Duration::from_secs(60);
@@ -153,7 +154,7 @@ impl Entry {
         };
 
         *ctx.state_mut() = EntryState::Trace { run };
-        ctx.set_timer(EXPIRY, Schedule::after(TRACE_RETENTION))
+        ctx.set_timer(EXPIRY, Schedule::after(KeySeed::TRACE_LIFETIME))
             .call_command::<()>(EntryCommand::Expire);
     }
 }

@@ -805,6 +805,13 @@ impl Active {
         }
     }
 
+    /// Returns whether an operator has skipped the step that would have given the saga its result.
+    pub(super) fn lacks_result(&self) -> bool {
+        let last = self.machine.steps().last();
+        let has_ended = matches!(last, Some(StepState::Completed(_) | StepState::Elapsed));
+        self.definition.has_result && !has_ended
+    }
+
     /// Returns what is kept of the saga besides its log.
     pub(super) fn outcome(&self, history_until: u64) -> Outcome {
         let signal = |(step, name): (usize, &str)| match self.machine.signal(step) {

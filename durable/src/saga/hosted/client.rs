@@ -137,6 +137,7 @@ impl Denial {
             Self::UnknownSignal(step, definition) => SagaError::UnknownStep { step, definition },
             Self::Input(error) => SagaError::Input(error),
             Self::Suspended(reason) => SagaError::Suspended { id, reason },
+            Self::RestoredStep(step) => SagaError::RestoredStep(step),
             Self::Overloaded => SagaError::Overloaded {
                 retry_after: RETRY_AFTER,
             },

@@ -261,6 +261,9 @@ impl SagaPartition {
         let limit = self.max_value_size() / 2;
         let sharding = &self.sagas.engine.node.sharding;
         let result = match saga.result() {
+            Ok(_) if saga.lacks_result() => Err(TaskError::ResultLost(
+                "an operator has finished the saga without its last step".to_owned(),
+            )),
             Ok(result) if (1..=limit).contains(&result.len()) => Ok(result),
             Ok(_) => Err(TaskError::ResultLost(format!(
                 "it cannot be encoded, or exceeds {limit} bytes"

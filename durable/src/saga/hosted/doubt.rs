@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use greenroom_protocols::internal::cluster_id_of;
-use greenroom_protocols_core::saga::{IdempotencyKey, SagaPlan, StepState};
+use greenroom_protocols_core::saga::{IdempotencyKey, SagaOutcome, SagaPlan, StepState};
 use greenroom_resilience::logging;
 
 use super::active::Active;
@@ -55,6 +55,24 @@ impl Active {
             ..IdempotencyKey::default()
         });
         keys.map(|key| key.to_string()).collect()
+    }
+
+    /// Returns a step on an entity that `outcome` would leave half done, if the saga is in doubt.
+    /// The entity was restored too, so it lacks what the lost cluster has done to it.
+    pub(super) fn entity_step_against(&self, outcome: SagaOutcome) -> Option<String> {
+        if !self.machine.is_in_doubt() {
+            return None;
+        }
+
+        let agrees = |state: &StepState<Bytes>| match outcome {
+            SagaOutcome::Completed => matches!(state, StepState::Completed(_)),
+            SagaOutcome::Compensated => {
+                matches!(state, StepState::Pending | StepState::Compensated)
+            }
+        };
+        let mut steps = self.machine.steps().iter().zip(&self.definition.steps);
+        let step = steps.position(|(state, step)| step.is_on_entity() && !agrees(state))?;
+        Some(self.definition.names[step].clone())
     }
 
     /// Turns an entity's refusal of `step` into a failure while the saga is in doubt. The entity

@@ -436,7 +436,10 @@ impl SagaPartition {
                 control(saga, Input::Resume, &reply)
             }
             Action::ClearDoubt => control(saga, Input::ClearDoubt, &reply),
-            Action::ForceFinish(outcome) => control(saga, Input::ForceFinish(outcome), &reply),
+            Action::ForceFinish(outcome) => match saga.entity_step_against(outcome) {
+                Some(step) => Denial::RestoredStep(step).into(),
+                None => control(saga, Input::ForceFinish(outcome), &reply),
+            },
             _ => Answer::Nothing,
         };
 

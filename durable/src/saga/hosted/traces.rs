@@ -17,7 +17,7 @@ use super::partition::SagaPartition;
 use super::stored::Keys;
 use super::wire::{Action, Caller, Starter};
 use crate::handle::OwnedShard;
-use crate::saga::idempotency_keys::{TRACE_RETENTION, after_use};
+use crate::saga::idempotency_keys::after_use;
 use crate::schedule::millis;
 use crate::shard::commit::Commit;
 use crate::shard::queue::INBOX_SENDER;
@@ -141,7 +141,7 @@ impl SagaPartition {
         };
 
         let key = self.keys.trace(starter.message.seed.hash);
-        let due = until.saturating_add(millis(TRACE_RETENTION));
+        let due = until.saturating_add(millis(KeySeed::TRACE_LIFETIME));
         let trace = Trace {
             number: saga.number,
             expiry: self.shard.context().expiry_position(due),

@@ -150,6 +150,7 @@ pub(crate) enum Denial {
     Input(CodecError),
     Suspended(String),
     Overloaded,
+    RestoredStep(String),
 }
 
 impl From<Denial> for Answer {

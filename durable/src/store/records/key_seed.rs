@@ -1,5 +1,7 @@
 //! [`KeySeed`]: what the idempotency key of a task follows from.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use super::codec::digest;
@@ -16,6 +18,10 @@ pub(crate) struct KeySeed {
 }
 
 impl KeySeed {
+    /// For how long after its retention a request ID or a saga ID leaves a trace, which gives its
+    /// next use another seed. It covers an ID that is used every year, such as the name of a month.
+    pub(crate) const TRACE_LIFETIME: Duration = Duration::from_hours(400 * 24);
+
     /// Returns the seed of a cause that `identity` tells from all others.
     pub(crate) fn new(identity: &impl Serialize, earliest: u64) -> Self {
         let hash = digest(&encode(identity));

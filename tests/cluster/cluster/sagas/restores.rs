@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join3;
-use greenroom::durable::{EntityRef, Inbox, InboxMessage, Task};
+use greenroom::durable::{EntityRef, Inbox, InboxMessage, Task, TaskOutcome};
 use greenroom::prelude::*;
 use greenroom::saga::{
-    Aborted, ActiveSaga, Choreography, SagaConfig, SagaDefinition, SagaName, SagaOutcome,
-    SagaSignal, SagaState, Sagas, StepConfig, StepContext, StepError,
+    Aborted, ActiveSaga, Choreography, SagaConfig, SagaDefinition, SagaError, SagaName,
+    SagaOutcome, SagaSignal, SagaState, Sagas, StepConfig, StepContext, StepError,
 };
 use greenroom::testkit::{MemoryInbox, SimulatedCluster, Simulation};
 use greenroom::unstable::cluster::ClusterExt;
@@ -21,6 +21,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_hours(24);
 
 const PAYMENTS: SagaName<u64> = SagaName::new("payments");
+const LOANS: SagaName<u64, Result<(), String>> = SagaName::new("loans");
 const PAID: SagaSignal<()> = SagaSignal::new("paid");
 
 /// The service that all steps call. It is never restored.
@@ -85,6 +86,21 @@ impl Account {
     }
 
     #[message]
+    fn balance(&self, ctx: &mut EntityContext<Self>) -> u64 {
+        *ctx.state()
+    }
+
+    #[message]
+    fn apply_for(&self, id: String, ctx: &mut EntityContext<Self>) {
+        ctx.start_saga(LOANS, &id, &30).then().decided();
+    }
+
+    #[message]
+    fn decided(&self, outcome: TaskOutcome<Result<(), String>>) {
+        _ = self.0.call("decided", format!("{outcome:?}"));
+    }
+
+    #[message]
     fn notify(&self, ctx: &mut EntityContext<Self>) {
         ctx.run().mail();
     }
@@ -105,6 +121,8 @@ struct Shop {
     gifts: Sagas<u64>,
     /// They reserve, sleep for a minute, book, withdraw their input and ship.
     trips: Sagas<u64>,
+    /// They deposit their input, wait for a signal, and withdraw it again.
+    loans: Sagas<u64, Result<(), String>>,
     /// They reserve and book.
     tours: Choreography<u64>,
 }
@@ -142,6 +160,12 @@ async fn setup(cluster: Cluster, world: World) -> Result<Shop, Failure> {
         .compensatable("book", ["think"], world.step("book"), world.step("unbook"))
         .pivot_on("pay", ["book"], &accounts, ann, withdraw)
         .retriable("ship", ["pay"], world.step("ship"));
+    let deposit =
+        |account: &EntityRef<Account>, step: &StepContext<u64>| account.deposit(*step.input());
+    let loan = SagaDefinition::builder("loan")
+        .compensatable_on("lend", [], &accounts, ann, deposit, withdraw)
+        .wait_for(PAID, ["lend"], DAY)
+        .retriable_on("collect", ["paid"], &accounts, ann, withdraw);
     let tour = reserve("tour")
         .compensatable(
             "book",
@@ -157,6 +181,7 @@ async fn setup(cluster: Cluster, world: World) -> Result<Shop, Failure> {
         orders: cluster.sagas("orders", order.build()?).await?,
         gifts: cluster.sagas("gifts", gift.build()?).await?,
         trips: cluster.sagas("trips", trip.build()?).await?,
+        loans: cluster.sagas(LOANS, loan.build()?).await?,
         tours: cluster
             .choreography("tours", tour, &["reserve", "book"])
             .await?,
@@ -326,6 +351,77 @@ fn waits_in_doubt_end_only_by_a_signal_or_an_operator() {
         sim.settle().await;
         assert_eq!(world.count("release"), 3);
         assert!(stuck(sim, "orders").await.is_empty());
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
+fn saga_that_was_compensated_and_is_cancelled_in_the_pause_ignores_a_late_signal() {
+    simulate(async |sim, world| {
+        sim.node(0).await.orders.start("ann", 15).await.unwrap();
+        sim.settle().await;
+        let backup = sim.backup().await;
+        pass(sim, 20 * MINUTE).await;
+        assert_eq!(world.count("release"), 1);
+
+        sim.restore(&backup).await;
+        let shop = sim.node(0).await;
+        assert!(shop.orders.cancel("ann").await.unwrap());
+        _ = shop.orders.signal("ann", PAID, ()).await;
+        resume(sim).await;
+
+        assert_eq!(
+            shop.orders.result("ann").await.unwrap(),
+            Err(Aborted::Cancelled)
+        );
+        assert_eq!([world.count("ship"), world.count("release")], [0, 1]);
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
+fn forced_finish_neither_skips_a_restored_entity_nor_invents_a_result() {
+    simulate(async |sim, world| {
+        let ann = sim.node(0).await.accounts.get("ann");
+        for id in ["repaid", "cancelled"] {
+            ann.apply_for(id.into()).await.unwrap();
+        }
+        sleep(5 * SECOND).await;
+        sim.restore(&sim.backup().await).await;
+        resume(sim).await;
+
+        let shop = sim.node(0).await;
+        for (outcome, expected) in [
+            (SagaOutcome::Completed, "collect"),
+            (SagaOutcome::Compensated, "lend"),
+        ] {
+            let refused = shop.loans.force_finish("repaid", outcome).await;
+            let is_refused =
+                matches!(&refused, Err(SagaError::RestoredStep(step)) if step == expected);
+            assert!(is_refused, "{refused:?}");
+        }
+
+        shop.loans.signal("repaid", PAID, ()).await.unwrap();
+        assert!(shop.loans.cancel("cancelled").await.unwrap());
+        sim.settle().await;
+        let ann = shop.accounts.get("ann");
+        assert_eq!(ann.balance().await.unwrap(), 0);
+
+        // This one is not in doubt, so the operator answers for its effects.
+        ann.apply_for("new".into()).await.unwrap();
+        sleep(5 * SECOND).await;
+        let finished = shop.loans.force_finish("new", SagaOutcome::Completed);
+        assert!(finished.await.unwrap());
+        sim.settle().await;
+
+        let provider = world.provider.lock();
+        let outcomes = Vec::from_iter(provider.effects.iter().map(|(_, outcome)| outcome));
+        assert_eq!(outcomes.len(), 3, "{outcomes:?}");
+        assert!(
+            outcomes
+                .iter()
+                .any(|outcome| outcome.starts_with("Unknown(ResultLost"))
+        );
     });
 }
 

@@ -80,6 +80,8 @@ enum Action {
     NextMinute(Vec<(String, Self)>),
     /// Like `After`, for a periodic timer.
     Every(u32, Vec<(String, Self)>),
+    /// Starts a task, a saga, a message and a timer, each with a part that depends on the clock.
+    Stamped,
     /// Persists an event that is no outcome.
     Touch,
     /// Keeps the entity busy for 20 s.
@@ -184,6 +186,17 @@ impl Worker {
                     let period = seconds * SECOND;
                     ctx.set_timer(name, Schedule::after(period).every(period))
                         .act(actions);
+                }
+                Action::Stamped => {
+                    let stamp = format!("{:?}", ctx.now());
+                    let task = || vec![(name.clone(), Action::Run("ok".into()))];
+                    let touch = vec![(stamp.clone(), Action::Touch)];
+                    let time = Schedule::at(ctx.now() + SECOND);
+
+                    ctx.start_saga(VISITS, &stamp, ctx.key());
+                    ctx.send::<Self>(&11).act([touch, task()].concat());
+                    ctx.set_timer(name.clone(), time).act(task());
+                    ctx.run().work(stamp);
                 }
                 Action::Touch => _ = ctx.persist((name, Ok("touched".to_owned()))),
                 Action::RunLimited(key) => ctx.run_named(&name).limited(key).then().ended(name),

@@ -1,5 +1,7 @@
 //! Idempotency keys follow from their causes, and a restore pauses all work.
 
+use greenroom::durable::{FeedItem, Projection, ProjectionAction};
+
 use super::Action::{
     After, Ask, Every, NextMinute, Run, RunOnce, RunThen, RunUnnamed, Send, SendSet, StartSaga,
     Touch, Visit,
@@ -293,6 +295,57 @@ fn repeated_request_keeps_its_keys_whatever_else_was_lost() {
         rig.restore(&backup).await;
         let other_keys = rig.keys_of(0, request("second")).await;
         assert!(other_keys.len() == 7 && other_keys.is_disjoint(&second_keys));
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
+fn repeated_request_keeps_its_keys_although_its_work_depends_on_the_clock() {
+    run(1, 1, async |rig| {
+        let request = || vec![("stamped".to_owned(), Action::Stamped)];
+        let backup = rig.sim.backup().await;
+        let keys = rig.keys_of(0, request()).await;
+        assert_eq!(keys.len(), 3 + 2, "three tasks, and two steps");
+
+        rig.restore(&backup).await;
+        assert_eq!(rig.keys_of(0, request()).await, keys);
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
+fn event_that_is_projected_again_leads_to_the_same_keys_unless_that_is_a_rebuild() {
+    run(1, 1, async |rig| {
+        let project = async || {
+            let relay = Projection::to_entities("relay", |item: FeedItem<Worker>, outbox| {
+                if item.key == 0 {
+                    outbox.send::<Worker>(&1).act(tasks()[1..].to_vec());
+                }
+                Ok(())
+            });
+            let cluster = rig.sim.cluster(0).await;
+            cluster.project(relay).await.expect("it starts")
+        };
+        let keys = async || {
+            sleep(5 * SECOND).await;
+            rig.take_keys()
+        };
+
+        rig.act(0, [("first", Touch), ("second", Touch)]).await;
+        let backup = rig.sim.backup().await;
+        project().await;
+        let lost = keys().await;
+        assert_eq!(lost.len(), 2 * 2);
+
+        rig.restore(&backup).await;
+        let projection = project().await;
+        assert_eq!(keys().await, lost);
+
+        for action in [ProjectionAction::Pause, ProjectionAction::Rebuild] {
+            projection.control(action).await.unwrap();
+        }
+        let rebuilt = keys().await;
+        assert!(rebuilt.len() == lost.len() && rebuilt.is_disjoint(&lost));
     });
 }
 
