@@ -143,7 +143,7 @@ pub mod unstable;
 #[doc(inline)]
 pub use greenroom_actor::AdminToken;
 #[doc(hidden)] // For generated code.
-pub use greenroom_actor::ThreadBound;
+pub use greenroom_actor::{Accepts, ThreadBound};
 #[doc(inline)]
 pub use greenroom_actor::{
     Actor, ActorId, ActorInfo, ActorPath, ActorRef, ActorResult, ActorSink, ActorState,

@@ -34,14 +34,14 @@
 //!
 //! The guide is `docs/actors/remote.md` in the repository.
 
-#[doc(hidden)] // For generated code.
-pub use greenroom_actor::remote::serde;
 #[doc(inline)]
 pub use greenroom_actor::remote::{
     ActorSpec, ConnectError, IdentityError, Node, NodeBuilder, NodeError, Peer, PeerEvent,
     PeerState, ReconnectingRef, RemoteLookupError, RemoteMessage, RemoteSpawnError, RemoteStream,
     ResolveError, ShareError, StreamError, TlsIdentity, Versions,
 };
+#[doc(hidden)] // For generated code.
+pub use greenroom_actor::remote::{Checked, Narrowing, RemoteValue, narrow_any, serde};
 #[cfg(feature = "test-ca")]
 #[doc(inline)]
 pub use greenroom_actor::remote::{IssuedCertificate, TestCa};

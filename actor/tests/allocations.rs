@@ -10,20 +10,28 @@ const MESSAGES: u64 = 100;
 
 struct Sum(u64);
 
-enum Msg {
-    Add(u64),
-    Get(Reply<u64>),
+#[actor]
+trait Meter {
+    fn record(&mut self, number: u64);
 }
 
-impl Actor for Sum {
-    type Msg = Msg;
+#[actor(msg = Msg, accepts(MeterMsg))]
+impl Sum {
+    #[message]
+    fn add(&mut self, number: u64) {
+        self.0 += number;
+    }
 
-    async fn handle(&mut self, message: Msg, _ctx: &mut Context<Self>) -> ActorResult {
-        match message {
-            Msg::Add(number) => self.0 += number,
-            Msg::Get(reply) => reply.send(self.0),
-        }
-        Ok(())
+    #[message]
+    fn get(&self) -> u64 {
+        self.0
+    }
+}
+
+#[actor]
+impl Meter for Sum {
+    fn record(&mut self, number: u64) {
+        self.add(number);
     }
 }
 
@@ -36,11 +44,13 @@ fn tell_allocates_nothing_and_ask_only_its_reply_slot() {
     let system = System::new("allocations");
     let sum = runtime.block_on(async { system.spawn("sum", || Sum(0)).await });
     let sum = sum.expect("name is unused");
+    let meter: ActorRef<MeterMsg> = sum.narrow();
     let ask = async || sum.ask(Msg::Get).await.expect("ask succeeds");
 
     let tell = async || {
         for _ in 0..MESSAGES {
             sum.tell(Msg::Add(1)).await.expect("tell succeeds");
+            meter.record(1).await.expect("tell succeeds");
         }
         // Wait until all messages are handled.
         while sum.mailbox_utilization() > 0.0 {

@@ -2,8 +2,8 @@
 //!
 //! [`actor`] parses an `impl` block (`parse`) into a model of the actor (`model`). From the model
 //! it generates the message enum, the `impl Actor` and the trait of call methods (`expand`).
-//! The other attributes are markers that [`actor`] removes from the block. Anywhere else they
-//! expand to a compile error.
+//! The trait of a protocol takes the same steps. The other attributes are markers that [`actor`]
+//! removes from the block. Anywhere else they expand to a compile error.
 
 #![forbid(unsafe_code)]
 
@@ -13,13 +13,14 @@ mod context_calls;
 mod entity;
 mod error;
 mod expand;
+mod generics;
 mod model;
 mod names;
 mod parse;
 mod stored_as;
 mod task;
 
-/// Generates an actor from an inherent `impl` block.
+/// Generates an actor from an inherent `impl` block, or a protocol from a trait.
 ///
 /// For `impl Counter`, it implements `Actor`, and generates the enum `CounterMsg`, with a variant
 /// for each `#[message]` method. It also generates the trait `CounterCalls`, whose *call methods*
@@ -30,6 +31,7 @@ mod task;
 /// | Argument | Meaning |
 /// | --- | --- |
 /// | `pub`, `pub(crate)` | The visibility of the enum and the trait. Default: private. |
+/// | `accepts(PlayerMsg, ..)` | The protocols that the actor implements. |
 /// | `derive(Trait, ..)` | The traits to derive for the enum. |
 /// | `msg = Name`, `calls = Name` | Other names for the enum and the trait. |
 /// | `remote = "shop/counter@1"` | The name of the message type on the wire (feature `remote`). |
@@ -66,6 +68,22 @@ mod task;
 /// `#[message(local)]` leaves a message of a remote actor out of the wire format, as for the
 /// results of its own tasks. Peers cannot send it, and it need not be serializable. A reference to
 /// a remote or sharded actor refuses it with `Unprocessable`.
+///
+/// # Protocols
+///
+/// On `trait Player`, it generates `PlayerMsg` and `PlayerCalls`, with the visibility of the trait.
+/// Each method is a message. An actor implements the protocol with `#[actor] impl Player for Bot`,
+/// and lists it on its own block: `#[actor(accepts(PlayerMsg))] impl Bot {}`. `ActorRef::narrow`
+/// then turns its reference into an `ActorRef<PlayerMsg>`.
+///
+/// The actor's enum gets the variant `Player`, or `Name` with `accepts(PlayerMsg as Name)`. With
+/// `accepts(local(PlayerMsg))`, all messages of the protocol are local. An actor with `not_send`
+/// repeats that argument on each implementation.
+///
+/// # Generic actors
+///
+/// The enum and the trait have the parameters of the block only if a message uses one of them. The
+/// macro adds the `Send` and `'static` bounds that an actor needs.
 ///
 /// # Hooks
 ///

@@ -1,18 +1,22 @@
-//! The model of an actor, parsed from its `impl` block.
+//! The model of an actor or a protocol, parsed from its `impl` block or its trait.
 
 use proc_macro2::{Ident, Span};
 use syn::ext::IdentExt;
 use syn::spanned::Spanned;
 use syn::{Attribute, Generics, LitStr, Path, Type, Visibility};
 
-/// A parsed `#[actor]` block.
+/// A parsed `#[actor]` block. A protocol is parsed like an actor that has only messages.
 pub(crate) struct Actor {
-    /// The actor's type.
+    /// The actor's type, or the protocol's trait.
     pub(crate) self_type: Type,
-    /// The generics of the `impl` block, with `Self` replaced by the actor's type.
+    /// The generics of the block, with the bounds that it implies, and with `Self` replaced.
     pub(crate) generics: Generics,
+    /// The generics of the enum and of the trait of call methods.
+    pub(crate) message_generics: Generics,
     pub(crate) config: ActorConfig,
     pub(crate) messages: Vec<Message>,
+    /// The protocols whose messages the actor accepts besides its own.
+    pub(crate) protocols: Vec<AcceptedProtocol>,
     pub(crate) hooks: Vec<Hook>,
 }
 
@@ -22,6 +26,53 @@ impl Actor {
     pub(crate) fn span(&self) -> Span {
         self.self_type.span().resolved_at(Span::mixed_site())
     }
+
+    /// Returns the variants of the message enum.
+    pub(crate) fn variants(&self) -> impl Iterator<Item = Variant<'_>> {
+        let messages = self.messages.iter().map(|message| Variant {
+            name: &message.variant,
+            cfgs: &message.cfgs,
+            arguments: message.arguments().collect(),
+            reply_type: message.reply_type(),
+            is_local: message.is_local,
+        });
+        let protocols = self.protocols.iter().map(|protocol| Variant {
+            name: &protocol.variant,
+            cfgs: &[],
+            arguments: vec![&protocol.message],
+            reply_type: None,
+            is_local: protocol.is_local,
+        });
+
+        messages.chain(protocols)
+    }
+}
+
+/// A variant of the message enum, which stands for a method or for a protocol.
+pub(crate) struct Variant<'a> {
+    pub(crate) name: &'a Ident,
+    pub(crate) cfgs: &'a [Attribute],
+    pub(crate) arguments: Vec<&'a Argument>,
+    pub(crate) reply_type: Option<&'a Type>,
+    /// Whether the variant is left out of the wire format.
+    pub(crate) is_local: bool,
+}
+
+impl<'a> Variant<'a> {
+    /// Returns the types of the arguments and the reply.
+    pub(crate) fn types(&self) -> Vec<&'a Type> {
+        let arguments = self.arguments.iter().map(|argument| &*argument.ty);
+        arguments.chain(self.reply_type).collect()
+    }
+}
+
+/// An entry of `accepts(..)`.
+pub(crate) struct AcceptedProtocol {
+    pub(crate) variant: Ident,
+    /// The variant's only field, whose type is the protocol's enum.
+    pub(crate) message: Argument,
+    /// Whether the protocol is left out of the actor's wire format.
+    pub(crate) is_local: bool,
 }
 
 /// The arguments of `#[actor]`, with defaults applied.

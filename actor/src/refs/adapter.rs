@@ -16,9 +16,9 @@ impl<M: Send + 'static> ActorRef<M> {
     /// Returns a reference to the same actor that accepts messages of type `N`, and converts each
     /// with `convert`.
     ///
-    /// Use it to give an actor to code that should not depend on its message type, or to keep
-    /// actors of different types in one collection. It works on any reference, also a remote or an
-    /// adapted one. Watching or stopping the adapter watches or stops the actor.
+    /// Use it to give an actor to code that sends plain values, such as a topic. For messages that
+    /// several actor types share, see [`narrow`](Self::narrow). It works on any reference, also a
+    /// remote or an adapted one. Watching or stopping the adapter watches or stops the actor.
     ///
     /// `convert` runs in the sender's task, after a mailbox slot has been reserved, so a refused
     /// message is returned unconverted. A full mailbox that waits or rejects therefore does so even
@@ -58,7 +58,7 @@ impl<M: Send + 'static> ActorRef<M> {
     /// # Ok(()) }
     /// ```
     #[must_use]
-    #[doc(alias = "narrow", alias = "recipient", alias = "get_derived")]
+    #[doc(alias = "messageAdapter")]
     pub fn adapt<N: Send + 'static>(
         &self,
         convert: impl Fn(N) -> M + Send + Sync + 'static,

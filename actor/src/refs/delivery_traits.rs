@@ -47,6 +47,12 @@ pub(crate) trait AnyActor: Send + Sync {
         false
     }
 
+    /// Returns the fingerprint of the message type with which a peer has sent this reference.
+    #[cfg(feature = "remote")]
+    fn imported_as(&self) -> Option<u64> {
+        None
+    }
+
     /// Records that this actor has sent a message to one of its ancestors, which is stopping.
     fn record_sent_to_ancestor(&self) {}
 
@@ -252,6 +258,12 @@ pub(crate) trait Deliver<M>: AnyActor {
         false
     }
 
+    /// Returns the reference from which this one was [narrowed](crate::ActorRef::narrow), if any.
+    #[cfg(feature = "remote")]
+    fn narrowed_from(&self) -> Option<&dyn AnyActor> {
+        None
+    }
+
     /// Returns the first error with which this reference failed to encode a message.
     #[cfg(feature = "remote")]
     fn encode_error(&self) -> Option<&str> {
@@ -337,6 +349,30 @@ pub(crate) enum Undelivered<M> {
     Refused(Refused<M>),
     /// The message was consumed before it was enqueued, and has been recorded as a dead letter.
     Lost(RefusalReason),
+}
+
+impl<M> Undelivered<M> {
+    /// Converts the message, if it is returned.
+    pub(crate) fn map<N>(self, convert: impl FnOnce(M) -> N) -> Undelivered<N> {
+        match self {
+            Self::Lost(reason) => Undelivered::Lost(reason),
+            Self::Refused(Refused { envelope, reason }) => {
+                let envelope = map_envelope(envelope, convert);
+                Refused { envelope, reason }.into()
+            }
+        }
+    }
+}
+
+/// Converts the message of `envelope`, and keeps its attachment.
+pub(crate) fn map_envelope<M, N>(
+    envelope: Envelope<M>,
+    convert: impl FnOnce(M) -> N,
+) -> Envelope<N> {
+    Envelope {
+        message: convert(envelope.message),
+        attachment: envelope.attachment,
+    }
 }
 
 impl<M> From<Refused<M>> for Undelivered<M> {

@@ -10,6 +10,7 @@ pub(crate) mod current_actor;
 mod delivery_traits;
 mod error;
 mod internal_ref;
+mod narrow;
 mod permit;
 mod reply;
 pub(crate) mod reply_slot;
@@ -27,11 +28,14 @@ pub(crate) use actor_ref::terminated;
 pub(crate) use adapter::Adapter;
 pub use ask::Ask;
 pub use call_target::Target;
+#[cfg(feature = "remote")]
+pub(crate) use delivery_traits::map_envelope;
 pub(crate) use delivery_traits::{
     AnyActor, Branch, DeadRef, Deliver, Forwarder, Route, Router, Undelivered, Watcher, WatcherId,
 };
 pub use error::{AskError, SendError, TrySendError};
 pub(crate) use internal_ref::InternalRef;
+pub use narrow::Accepts;
 pub(crate) use permit::Permit;
 pub use reply::Reply;
 pub use resilience::{

@@ -12,6 +12,7 @@ use greenroom_resilience::logging;
 use tokio::time::Instant;
 
 use super::association::Association;
+use super::association::any_ref::{AnyRef, Narrowing};
 use super::association::codec_scope::{CodecScope, Message};
 use super::association::drop_barrier::DropBarrier;
 use super::association::exports::AnyInboundQueue;
@@ -29,6 +30,7 @@ pub(in crate::remote) struct InboundQueue {
     export_id: ExportId,
     association: Arc<Association>,
     actor: Box<dyn ErasedActorRef>,
+    narrowings: &'static [Narrowing],
     buffer: Mutex<RecvBuffer<QueueItem>>,
     delivery: Mutex<DeliveryState>,
     /// The number of times the peer had been declared lost when this queue was created. A different
@@ -70,22 +72,25 @@ impl InboundQueue {
         association: &Arc<Association>,
         export_id: ExportId,
         actor: &ActorRef<M>,
+        narrowings: &'static [Narrowing],
     ) -> Arc<Self> {
         // Messages relayed to a third node must survive a reconnect to that node.
         let reliable = actor.inner().reliable();
         let actor = reliable.map_or_else(|| actor.clone(), ActorRef::new);
-        Self::from_erased(association, export_id, Box::new(actor))
+        Self::from_erased(association, export_id, Box::new(actor), narrowings)
     }
 
     fn from_erased(
         association: &Arc<Association>,
         export_id: ExportId,
         actor: Box<dyn ErasedActorRef>,
+        narrowings: &'static [Narrowing],
     ) -> Arc<Self> {
         Arc::new(Self {
             export_id,
             association: Arc::clone(association),
             actor,
+            narrowings,
             buffer: Mutex::new(RecvBuffer::new(association.config.max_window())),
             delivery: Mutex::default(),
             loss_count: association.inbound_asks.loss_count(),
@@ -338,8 +343,11 @@ impl AnyInboundQueue for InboundQueue {
         }
     }
 
-    fn actor(&self) -> Box<dyn std::any::Any> {
-        self.actor.any_ref()
+    fn actor(&self) -> AnyRef {
+        AnyRef {
+            actor: self.actor.any_ref(),
+            narrowings: self.narrowings,
+        }
     }
 
     fn unwatch(&self, watcher: WatcherId) {
@@ -469,7 +477,7 @@ impl<M: Message> ErasedActorRef for ActorRef<M> {
 impl Association {
     /// Exports the directory, so that the peer can look up published actors.
     pub(super) fn export_directory(self: &Arc<Self>, directory: &ActorRef<impl Message>) {
-        let queue = InboundQueue::new(self, ExportId::DIRECTORY, directory);
+        let queue = InboundQueue::new(self, ExportId::DIRECTORY, directory, &[]);
         let id = self.watcher_id(directory.id());
         self.exports.lock().insert_directory(id, queue);
     }

@@ -35,9 +35,13 @@ pub use transport::{IdentityError, KeyDirectory, NodeKey, TlsIdentity};
 pub use transport::{IssuedCertificate, TestCa};
 
 // Hidden: for use by the macros or the other Greenroom crates, or documented under `testkit`.
+#[doc(hidden)]
+pub use association::any_ref::{Narrowing, narrow_any};
 #[cfg(feature = "testkit")]
 #[doc(hidden)]
 pub use messages::reflection::DetachedPeer;
+#[doc(hidden)]
+pub use messages::remote_value::{Checked, RemoteValue};
 #[doc(hidden)]
 pub use node::IndirectRef;
 #[doc(hidden)]

@@ -117,6 +117,15 @@ impl RemoteRef {
         Ok(())
     }
 
+    /// Cancels a watch of the same actor through a reference with another message type.
+    fn unwatch_siblings(&self, watcher: WatcherId) {
+        // A callback must not be dropped under the lock, because it may hold a reference.
+        let siblings = self.association.imports.lock().siblings(&self.import);
+        for sibling in siblings {
+            sibling.unwatch(watcher);
+        }
+    }
+
     /// Asks the peer to stop or kill the actor.
     fn send_stop(&self, mode: StopMode) {
         if self.import.is_terminated() {
@@ -202,6 +211,10 @@ impl AnyActor for RemoteRef {
         self.import.recipient.path.clone()
     }
 
+    fn imported_as(&self) -> Option<u64> {
+        Some(self.import.fingerprint)
+    }
+
     fn peer_name(&self) -> Option<&str> {
         Some(self.association.config.peer_name.as_str())
     }
@@ -238,10 +251,12 @@ impl AnyActor for RemoteRef {
     }
 
     fn watch(&self, watcher: Watcher) {
+        self.unwatch_siblings(watcher.id);
         self.import.watch(watcher);
     }
 
     fn unwatch(&self, watcher: WatcherId) {
+        self.unwatch_siblings(watcher);
         self.import.unwatch(watcher);
     }
 

@@ -26,6 +26,7 @@ const RUNS: &[(&str, &str)] = &[
         "DropOldest      20        0       12  8 (13 to 20)",
     ),
     ("pool", "27 jobs done, 3 failed; the pool has 3 workers"),
+    ("quiz", "bot wins, and has 1 point"),
     ("stash_and_timers", "request 7 through connection 3"),
     ("websocket_chat", "received: sent during the outage"),
     ("wordcount", "check: the result matches a sequential count"),

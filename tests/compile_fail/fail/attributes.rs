@@ -52,6 +52,9 @@ impl Nameless {}
 struct Any<T>(T);
 
 #[actor(remote = "tests/any@1")]
-impl<T: Send + 'static> Any<T> {}
+impl<T> Any<T> {
+    #[message]
+    fn put(&mut self, value: Vec<T>) {}
+}
 
 fn main() {}

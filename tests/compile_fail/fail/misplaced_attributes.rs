@@ -1,4 +1,4 @@
-//! `#[actor]` requires an inherent `impl` block, and the other attributes a method inside one.
+//! `#[actor]` requires an `impl` block or a trait, and the other attributes a method inside one.
 
 #![allow(unused)]
 
@@ -31,9 +31,18 @@ trait Named {
 
 #[actor]
 impl Named for Store {
-    #[message]
     fn name(&self) -> String {
         String::new()
+    }
+}
+
+#[actor]
+impl Actor for Other {
+    type Msg = ();
+
+    #[message]
+    async fn handle(&mut self, message: (), ctx: &mut Context<Self>) -> ActorResult {
+        Ok(())
     }
 }
 

@@ -75,6 +75,29 @@ impl Silent {
     async fn open(&mut self) {}
 }
 
+/// A public protocol.
+#[actor(remote = "strict/player@1", derive(Debug))]
+pub trait Player {
+    /// Shows `text`.
+    async fn notify(&mut self, text: String, ctx: &mut Context<Self>);
+}
+
+/// A protocol that has no messages, and that no actor implements.
+#[actor(derive(Debug))]
+pub trait Unused {}
+
+/// A generic actor that has only the messages of a protocol.
+#[derive(Debug)]
+pub struct Bot<T>(pub T);
+
+#[actor(pub, remote = "strict/bot@1", accepts(PlayerMsg), derive(Debug))]
+impl<T> Bot<T> {}
+
+#[actor]
+impl<T> Player for Bot<T> {
+    async fn notify(&mut self, _text: String, _ctx: &mut Context<Self>) {}
+}
+
 /// An actor whose state is not `Send`.
 #[derive(Debug)]
 pub struct Script(std::rc::Rc<u8>);

@@ -2,15 +2,44 @@
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
+use syn::spanned::Spanned;
 
-use super::{not_send, phantom};
-use crate::model::{Actor, Hook, HookInput, HookKind, Input, Message, Output};
+use super::{messages, not_send, phantom};
+use crate::model::{AcceptedProtocol, Actor, Hook, HookInput, HookKind, Input, Message, Output};
+
+/// Where generated code finds the methods that it calls.
+pub(super) struct Callee {
+    /// The path before the name of a method.
+    pub(super) owner: TokenStream,
+    /// The first argument.
+    pub(super) receiver: TokenStream,
+}
+
+impl Callee {
+    /// Returns the methods of the actor's own block, as its `impl Actor` reaches them.
+    fn of(actor: &Actor) -> Self {
+        Self {
+            owner: not_send::owner(actor),
+            receiver: not_send::receiver(actor),
+        }
+    }
+
+    fn call<'a>(
+        &self,
+        span: Span,
+        method: &Ident,
+        arguments: impl Iterator<Item = &'a Ident>,
+    ) -> TokenStream {
+        let Self { owner, receiver } = self;
+        quote_spanned!(span=> #owner::#method(#receiver, #(#arguments),*))
+    }
+}
 
 /// Generates the `impl Actor`, which dispatches each message and hook to its method.
 pub(super) fn expand(actor: &Actor) -> TokenStream {
     let implementor = not_send::implementor(actor);
-    let name = &actor.config.enum_name;
-    let (parameters, arguments, bounds) = actor.generics.split_for_impl();
+    let message_type = messages::enum_type(actor);
+    let (parameters, _, bounds) = actor.generics.split_for_impl();
 
     let handle = handle(actor);
     let describe = describe(actor);
@@ -31,7 +60,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
         #[automatically_derived]
         #[allow(deprecated, reason = "generated code also dispatches to deprecated methods")]
         impl #parameters ::greenroom::Actor for #implementor #bounds {
-            type Msg = #name #arguments;
+            type Msg = #message_type;
             #handle
             #describe
             #is_traced
@@ -44,11 +73,17 @@ fn handle(actor: &Actor) -> TokenStream {
     let span = actor.span();
     // Prefixed with `_` because `cfg` may remove every message that uses the context.
     let context = Ident::new("_context", span);
-    let arms = actor
+    let callee = Callee::of(actor);
+    let own = actor
         .messages
         .iter()
-        .map(|message| arm(actor, message, &context));
-    let body = not_send::body(actor, quote_spanned!(span=> match message { #(#arms)* }));
+        .map(|message| message_arm(actor, message, &callee, &context));
+    let accepted = actor
+        .protocols
+        .iter()
+        .map(|protocol| protocol_arm(actor, protocol, &context));
+    let body = quote_spanned!(span=> match message { #(#own)* #(#accepted)* });
+    let body = not_send::body(actor, body);
 
     quote_spanned! {span=>
         async fn handle(
@@ -59,7 +94,41 @@ fn handle(actor: &Actor) -> TokenStream {
     }
 }
 
-fn arm(actor: &Actor, message: &Message, context: &Ident) -> TokenStream {
+fn protocol_arm(actor: &Actor, protocol: &AcceptedProtocol, context: &Ident) -> TokenStream {
+    let name = &actor.config.enum_name;
+    let self_type = &actor.self_type;
+    let receiver = not_send::receiver(actor);
+    let variant = &protocol.variant;
+    let accepted = &protocol.message.ty;
+    let span = accepted.span().resolved_at(actor.span());
+
+    let mut future =
+        quote_spanned!(span=> <#accepted>::__dispatch::<#self_type>(message, #receiver, #context));
+
+    // Inside the future of `handle`, the compiler would forget that a lifetime in these types is
+    // `'static`, and fail to prove `Send`. This proves it at the call instead.
+    if actor.config.wrapper_name.is_none() {
+        future = quote_spanned! {span=> {
+            fn sendable<F: ::core::future::Future + ::core::marker::Send>(
+                future: F,
+            ) -> impl ::core::future::Future<Output = F::Output> + ::core::marker::Send {
+                future
+            }
+
+            sendable(#future)
+        }};
+    }
+
+    quote_spanned!(span=> #name::#variant(message) => #future.await,)
+}
+
+/// Generates the match arm that passes `message` to its method.
+pub(super) fn message_arm(
+    actor: &Actor,
+    message: &Message,
+    callee: &Callee,
+    context: &Ident,
+) -> TokenStream {
     let span = actor.span();
     let name = &actor.config.enum_name;
     let Message {
@@ -81,7 +150,7 @@ fn arm(actor: &Actor, message: &Message, context: &Ident) -> TokenStream {
         Input::Argument(_) => remaining.next(),
     });
     let maybe_await = message.is_async.then(|| quote_spanned!(span=> .await));
-    let call = call(actor, method, call_args);
+    let call = callee.call(span, method, call_args);
     let call = quote_spanned!(span=> #call #maybe_await);
 
     let fields: Vec<&Ident> = bindings
@@ -107,17 +176,6 @@ fn arm(actor: &Actor, message: &Message, context: &Ident) -> TokenStream {
     quote_spanned!(span=> #(#cfgs)* #name::#variant #fields => { #defer #body })
 }
 
-/// Generates a call of `method` on the actor's state.
-fn call<'a>(
-    actor: &Actor,
-    method: &Ident,
-    arguments: impl Iterator<Item = &'a Ident>,
-) -> TokenStream {
-    let owner = not_send::owner(actor);
-    let receiver = not_send::receiver(actor);
-    quote_spanned!(actor.span()=> #owner::#method(#receiver, #(#arguments),*))
-}
-
 /// Converts the `Result` of `call` to an `ActorResult`. Errors point at the return type, `result`.
 fn convert_error(actor: &Actor, result: Span, call: &TokenStream) -> TokenStream {
     quote_spanned! {result.resolved_at(actor.span())=>
@@ -126,21 +184,28 @@ fn convert_error(actor: &Actor, result: Span, call: &TokenStream) -> TokenStream
 }
 
 fn describe(actor: &Actor) -> TokenStream {
-    let name = &actor.config.enum_name;
-    let arms = actor.messages.iter().map(|Message { cfgs, variant, .. }| {
-        let text = variant.to_string();
-        quote!(#(#cfgs)* #name::#variant { .. } => #text,)
-    });
-    let phantom = phantom::arm(actor);
+    let arms = describe_arms(actor);
 
     quote_spanned! {actor.span()=>
         fn describe(message: &Self::Msg) -> &'static str {
-            match *message {
-                #(#arms)*
-                #phantom
-            }
+            match *message { #arms }
         }
     }
+}
+
+/// Generates the match arms that return the name of a message.
+pub(super) fn describe_arms(actor: &Actor) -> TokenStream {
+    let name = &actor.config.enum_name;
+    let own = actor.messages.iter().map(|Message { cfgs, variant, .. }| {
+        let text = variant.to_string();
+        quote!(#(#cfgs)* #name::#variant { .. } => #text,)
+    });
+    let accepted = actor.protocols.iter().map(|AcceptedProtocol { variant, .. }| {
+        quote_spanned!(actor.span()=> #name::#variant(ref message) => message.__describe(),)
+    });
+    let phantom = phantom::arm(actor);
+
+    quote!(#(#own)* #(#accepted)* #phantom)
 }
 
 fn expand_hook(actor: &Actor, hook: &Hook) -> TokenStream {
@@ -174,7 +239,7 @@ fn expand_hook(actor: &Actor, hook: &Hook) -> TokenStream {
     });
 
     let maybe_await = hook.is_async.then(|| quote_spanned!(span=> .await));
-    let call = call(actor, method, call_args);
+    let call = Callee::of(actor).call(span, method, call_args);
     let call = quote_spanned!(span=> #call #maybe_await);
     let result = match hook.result {
         Some(result) => convert_error(actor, result, &call),

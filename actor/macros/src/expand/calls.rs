@@ -8,29 +8,49 @@ use syn::spanned::Spanned;
 use super::{docs, messages};
 use crate::model::{Actor, Message};
 
+/// The targets that have the call methods.
+#[derive(Clone, Copy)]
+pub(super) enum Receivers {
+    /// Those whose message type is the enum.
+    Exact,
+    /// Also those whose message type accepts the enum, which is that of a protocol.
+    Accepting,
+}
+
 /// Generates the trait and its blanket implementation for every `Target` of the message enum.
-pub(super) fn expand(actor: &Actor) -> TokenStream {
+pub(super) fn expand(actor: &Actor, receivers: Receivers) -> TokenStream {
     let span = actor.span();
     let config = &actor.config;
     let visibility = &config.visibility;
     let calls = &config.trait_name;
     let name = &config.enum_name;
-    let generics = &actor.generics;
+    let generics = &actor.message_generics;
     let (_, arguments, bounds) = generics.split_for_impl();
 
     let doc = format!("Methods that send a [`{name}`] to an actor reference or a pool.");
-    let methods = actor.messages.iter().map(|message| method(actor, message));
+    let methods = actor
+        .messages
+        .iter()
+        .map(|message| method(actor, message, receivers));
+
+    let message_type = messages::enum_type(actor);
+    let supertrait = match receivers {
+        Receivers::Exact => quote_spanned!(span=> ::greenroom::Target<Msg = #message_type>),
+        Receivers::Accepting => {
+            quote_spanned!(span=> ::greenroom::Target<Msg: ::greenroom::Accepts<#message_type>>)
+        }
+    };
 
     let target = unused_type_param(actor);
     let mut with_target = generics.clone();
-    let bound = quote!(::greenroom::Target<Msg = #name #arguments> + ?::core::marker::Sized);
-    with_target.params.push(syn::parse_quote!(#target: #bound));
+    let parameter = syn::parse_quote!(#target: #supertrait + ?::core::marker::Sized);
+    with_target.params.push(parameter);
     let (parameters, _, _) = with_target.split_for_impl();
 
     quote_spanned! {span=>
         #[doc = #doc]
         #[allow(dead_code, reason = "a message may be sent without its call method")]
-        #visibility trait #calls #generics: ::greenroom::Target<Msg = #name #arguments> #bounds {
+        #visibility trait #calls #generics: #supertrait #bounds {
             #(#methods)*
         }
 
@@ -39,7 +59,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
     }
 }
 
-fn method(actor: &Actor, message: &Message) -> TokenStream {
+fn method(actor: &Actor, message: &Message, receivers: Receivers) -> TokenStream {
     let span = error_span(message).resolved_at(actor.span());
     let Message {
         cfgs,
@@ -51,7 +71,7 @@ fn method(actor: &Actor, message: &Message) -> TokenStream {
     let docs = docs(message, &messages::default_doc(actor, message));
     let names: Vec<_> = message.arguments().map(|argument| &argument.name).collect();
     let types: Vec<_> = message.arguments().map(|argument| &argument.ty).collect();
-    let constructor = message_constructor(actor, message, &names);
+    let constructor = message_constructor(actor, message, &names, receivers);
 
     let (call, output) = match message.reply_type() {
         Some(reply_type) => (
@@ -86,7 +106,12 @@ fn error_span(message: &Message) -> Span {
 
 /// Generates the closure that builds the message from the call's arguments. It clones the arguments
 /// of an idempotent message. Otherwise it moves them, so they cannot be sent twice.
-fn message_constructor(actor: &Actor, message: &Message, names: &[&Ident]) -> TokenStream {
+fn message_constructor(
+    actor: &Actor,
+    message: &Message,
+    names: &[&Ident],
+    receivers: Receivers,
+) -> TokenStream {
     let span = actor.span();
     let name = &actor.config.enum_name;
     let variant = &message.variant;
@@ -113,10 +138,16 @@ fn message_constructor(actor: &Actor, message: &Message, names: &[&Ident]) -> To
     fields.extend(reply.iter().map(|reply| quote!(#reply)));
     let fields = (!fields.is_empty()).then(|| quote!((#(#fields),*)));
 
+    let mut built = quote_spanned!(span=> #name::#variant #fields);
+    if let Receivers::Accepting = receivers {
+        let message_type = messages::enum_type(actor);
+        built = quote_spanned!(span=> ::greenroom::Accepts::<#message_type>::wrap(#built));
+    }
+
     quote_spanned! {span=>
         |arguments #comma #reply| {
             let (#(#names,)*) = #source;
-            ::core::option::Option::Some(#name::#variant #fields)
+            ::core::option::Option::Some(#built)
         }
     }
 }

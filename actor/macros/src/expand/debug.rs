@@ -6,15 +6,15 @@
 use proc_macro2::{Ident, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
 use syn::ext::IdentExt;
-use syn::visit::{self, Visit};
-use syn::{Generics, Path, TypePath, parse_quote};
+use syn::{Generics, Path, parse_quote};
 
 use super::phantom;
-use crate::model::{Actor, Message};
+use crate::generics::generic_paths;
+use crate::model::{Actor, Variant};
 
 /// Returns whether [`expand`] takes the place of deriving `derived`.
 pub(super) fn replaces(actor: &Actor, derived: &Path) -> bool {
-    let is_generic = actor.generics.type_params().next().is_some();
+    let is_generic = actor.message_generics.type_params().next().is_some();
     let last = derived.segments.last();
     is_generic && last.is_some_and(|segment| segment.ident == "Debug")
 }
@@ -27,9 +27,8 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
 
     let formatter = Ident::new("formatter", actor.span());
     let arms = actor
-        .messages
-        .iter()
-        .map(|message| arm(actor, message, &formatter));
+        .variants()
+        .map(|variant| arm(actor, &variant, &formatter));
     let phantom = phantom::arm(actor);
 
     quote_spanned! {actor.span()=>
@@ -45,12 +44,16 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
     }
 }
 
-fn arm(actor: &Actor, message: &Message, formatter: &Ident) -> TokenStream {
+fn arm(actor: &Actor, message: &Variant<'_>, formatter: &Ident) -> TokenStream {
     let span = actor.span();
-    let Message { cfgs, variant, .. } = message;
+    let Variant {
+        cfgs,
+        name: variant,
+        ..
+    } = message;
     let label = variant.unraw().to_string();
 
-    let fields: Vec<_> = (0..message.types().count())
+    let fields: Vec<_> = (0..message.types().len())
         .map(|index| format_ident!("field{index}", span = span))
         .collect();
     let pattern = (!fields.is_empty()).then(|| quote!((#(ref #fields),*)));
@@ -64,43 +67,17 @@ fn arm(actor: &Actor, message: &Message, formatter: &Ident) -> TokenStream {
 /// Returns the actor's generics, with a `Debug` bound for each parameter and associated type in an
 /// argument. A `Reply` does not print its value, so it needs none.
 fn with_bounds(actor: &Actor) -> Generics {
-    let mut used = GenericPaths {
-        generics: &actor.generics,
-        found: Vec::new(),
-    };
-    for argument in actor.messages.iter().flat_map(Message::arguments) {
-        used.visit_type(&argument.ty);
-    }
+    let arguments = actor.variants().flat_map(|variant| variant.arguments);
+    let printed = generic_paths(
+        arguments.map(|argument| &*argument.ty),
+        &actor.message_generics,
+    );
 
-    let mut generics = actor.generics.clone();
+    let mut generics = actor.message_generics.clone();
     let predicates = &mut generics.make_where_clause().predicates;
-    for path in used.found {
+    for path in printed {
         predicates.push(parse_quote!(#path: ::core::fmt::Debug));
     }
 
     generics
-}
-
-/// A visitor that collects paths such as `T`, `T::Item` and `<T as Iterator>::Item`.
-struct GenericPaths<'a> {
-    generics: &'a Generics,
-    found: Vec<&'a TypePath>,
-}
-
-impl<'a> Visit<'a> for GenericPaths<'a> {
-    fn visit_type_path(&mut self, ty: &'a TypePath) {
-        let root = ty.path.segments.first().map(|segment| &segment.ident);
-        let mut parameters = self.generics.type_params();
-        let is_generic = parameters.any(|parameter| Some(&parameter.ident) == root);
-
-        let start = self.found.len();
-        visit::visit_type_path(self, ty);
-        let is_projection = ty.qself.is_some() && self.found.len() > start;
-
-        // An associated type can be `Debug` even if its parameter is not.
-        if is_generic || is_projection {
-            self.found.truncate(start);
-            self.found.push(ty);
-        }
-    }
 }

@@ -3,16 +3,16 @@
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
 
-use super::{debug, docs, phantom};
-use crate::model::{Actor, Message};
+use super::{debug, docs, phantom, remote};
+use crate::model::{AcceptedProtocol, Actor, Message};
 
-/// Generates the enum with one variant per method. The fields are the arguments in order, followed
-/// by the reply.
+/// Generates the enum with one variant per method and per protocol. The fields of the former are
+/// the arguments in order, followed by the reply.
 pub(super) fn expand(actor: &Actor) -> TokenStream {
     let config = &actor.config;
     let name = &config.enum_name;
     let visibility = &config.visibility;
-    let generics = &actor.generics;
+    let generics = &actor.message_generics;
     let bounds = &generics.where_clause;
     let doc = format!(
         "The message type of `{}`.",
@@ -27,69 +27,36 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
     let derive = (!derive.is_empty()).then(|| quote!(#[derive(#(#derive),*)]));
 
     let variants = actor.messages.iter().map(|message| variant(actor, message));
+    let protocols = actor.protocols.iter().map(protocol_variant);
     let phantom = phantom::variant(actor);
-    let serde = config.remote.is_some().then(|| super::serde::expand(actor));
-    let remote = remote_message(actor);
+    let remote = remote::expand(actor);
 
     quote_spanned! {actor.span()=>
         #remote
-        #serde
         #debug
 
         #[doc = #doc]
         #derive
         #visibility enum #name #generics #bounds {
             #(#variants,)*
+            #(#protocols,)*
             #phantom
         }
     }
 }
 
-/// Generates the `impl RemoteMessage`, if the actor is remote.
-fn remote_message(actor: &Actor) -> Option<TokenStream> {
-    let config = &actor.config;
-    let name = &config.enum_name;
-    let remote = config.remote.as_ref()?;
+/// Returns the type of the enum, with its generic arguments.
+pub(super) fn enum_type(actor: &Actor) -> TokenStream {
+    let name = &actor.config.enum_name;
+    let (_, arguments, _) = actor.message_generics.split_for_impl();
+    quote!(#name #arguments)
+}
 
-    let upgrade_from = &config.upgrade_from;
-    let downgrade_to = &config.downgrade_to;
-    let has_versions = !upgrade_from.is_empty() || !downgrade_to.is_empty();
-    let versions = has_versions.then(|| {
-        quote! {
-            fn versions(versions: &mut ::greenroom::remote::Versions<Self>) {
-                #(versions.upgrade_from::<#upgrade_from>();)*
-                #(versions.downgrade_to::<#downgrade_to>();)*
-            }
-        }
-    });
-
-    let has_local = actor.messages.iter().any(|message| message.is_local);
-    let is_local = has_local.then(|| {
-        let arms = actor.messages.iter().map(|message| {
-            let Message {
-                cfgs,
-                variant,
-                is_local,
-                ..
-            } = message;
-            quote!(#(#cfgs)* Self::#variant { .. } => #is_local,)
-        });
-        quote! {
-            fn is_local(&self) -> bool {
-                match *self { #(#arms)* }
-            }
-        }
-    });
-
-    Some(quote! {
-        #[automatically_derived]
-        impl ::greenroom::remote::RemoteMessage for #name {
-            const NAME: &'static str = #remote;
-
-            #versions
-            #is_local
-        }
-    })
+fn protocol_variant(protocol: &AcceptedProtocol) -> TokenStream {
+    let variant = &protocol.variant;
+    let accepted = &protocol.message.ty;
+    let doc = format!("A `{}`.", type_to_string(accepted));
+    quote!(#[doc = #doc] #variant(#accepted))
 }
 
 fn variant(actor: &Actor, message: &Message) -> TokenStream {

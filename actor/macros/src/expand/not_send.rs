@@ -97,7 +97,7 @@ pub(super) fn retype_contexts(actor: &Actor, block: &mut ItemImpl) {
 }
 
 /// A visitor that replaces the `Self` of each `Context<Self>` with the given type.
-struct RetypeContext(Type);
+pub(super) struct RetypeContext(pub(super) Type);
 
 impl VisitMut for RetypeContext {
     fn visit_type_mut(&mut self, ty: &mut Type) {

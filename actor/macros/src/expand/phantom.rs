@@ -1,11 +1,11 @@
-//! Generates an uninhabited variant that uses the actor's type parameters that no message uses.
+//! Generates an uninhabited variant that uses the enum's type parameters that no message uses.
 
 use proc_macro2::{Ident, TokenStream};
 use quote::{quote, quote_spanned};
-use syn::Path;
-use syn::visit::{self, Visit};
+use syn::Type;
 
-use crate::model::{Actor, Message};
+use crate::generics;
+use crate::model::Actor;
 
 /// Generates the variant if one is needed. A `match` on the enum by value can omit it.
 pub(super) fn variant(actor: &Actor) -> Option<TokenStream> {
@@ -37,31 +37,20 @@ pub(super) fn arm(actor: &Actor) -> Option<TokenStream> {
 
 fn unused_type_params(actor: &Actor) -> Vec<&Ident> {
     // Ignore conditional messages, because `cfg` may remove them.
-    let unconditional = actor
-        .messages
-        .iter()
-        .filter(|message| message.cfgs.is_empty());
+    let types: Vec<_> = actor
+        .variants()
+        .filter(|variant| variant.cfgs.is_empty())
+        .flat_map(|variant| variant.types())
+        .collect();
 
-    let mut roots = PathRoots(Vec::new());
-    for ty in unconditional.flat_map(Message::types) {
-        roots.visit_type(ty);
-    }
+    // A macro in a type may ignore its arguments, so only paths count.
+    let paths = generics::generic_paths(types, &actor.message_generics);
+    let used: Vec<_> = paths.into_iter().cloned().map(Type::Path).collect();
 
     actor
-        .generics
+        .message_generics
         .type_params()
         .map(|parameter| &parameter.ident)
-        .filter(|name| !roots.0.contains(name))
+        .filter(|name| !used.iter().any(|ty| generics::uses(ty, name)))
         .collect()
-}
-
-/// The first segment of each path in a type. This includes every type parameter that the type uses.
-struct PathRoots<'a>(Vec<&'a Ident>);
-
-impl<'a> Visit<'a> for PathRoots<'a> {
-    fn visit_path(&mut self, path: &'a Path) {
-        self.0
-            .extend(path.segments.first().map(|segment| &segment.ident));
-        visit::visit_path(self, path);
-    }
 }

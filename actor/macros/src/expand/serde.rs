@@ -6,9 +6,10 @@
 
 use proc_macro2::TokenStream;
 use quote::{format_ident, quote};
+use syn::Type;
 use syn::ext::IdentExt;
 
-use crate::model::{Actor, Message};
+use crate::model::{Actor, Variant};
 
 pub(super) fn expand(actor: &Actor) -> TokenStream {
     let name = &actor.config.enum_name;
@@ -16,12 +17,15 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
     let mut reads = Vec::new();
     let mut writes = Vec::new();
 
-    let (local, remote): (Vec<_>, Vec<_>) =
-        actor.messages.iter().partition(|message| message.is_local);
-    let refusals = local.into_iter().map(|message| refusal(actor, message));
+    let (local, remote): (Vec<_>, Vec<_>) = actor.variants().partition(|variant| variant.is_local);
+    let refusals = local.iter().map(|variant| refusal(actor, variant));
 
-    for (index, message) in (0_u32..).zip(remote) {
-        let Message { cfgs, variant, .. } = message;
+    for (index, message) in (0_u32..).zip(&remote) {
+        let Variant {
+            cfgs,
+            name: variant,
+            ..
+        } = message;
         let (keys, types): (Vec<_>, Vec<_>) = fields(message).into_iter().unzip();
         let count = keys.len();
         let label = variant.unraw().to_string();
@@ -38,7 +42,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
             #(#cfgs)*
             Self::#variant #borrowed => {
                 let mut to = to.serialize_struct_variant(NAME, #index, #label, #count)?;
-                #(to.serialize_field(#keys, #fields)?;)*
+                #(to.serialize_field::<#types>(#keys, #fields)?;)*
                 to.end()
             }
         });
@@ -72,8 +76,12 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
 }
 
 /// Generates the match arm that refuses to serialize a local message.
-fn refusal(actor: &Actor, message: &Message) -> TokenStream {
-    let Message { cfgs, variant, .. } = message;
+fn refusal(actor: &Actor, message: &Variant<'_>) -> TokenStream {
+    let Variant {
+        cfgs,
+        name: variant,
+        ..
+    } = message;
     let name = &actor.config.enum_name;
     let text =
         format!("`{name}::{variant}` is a local message, and cannot be sent to another node");
@@ -87,23 +95,33 @@ fn refusal(actor: &Actor, message: &Message) -> TokenStream {
 }
 
 /// Returns the serialized name and the type of each field of a variant.
-fn fields(message: &Message) -> Vec<(String, TokenStream)> {
+fn fields(message: &Variant<'_>) -> Vec<(String, TokenStream)> {
     let names: Vec<_> = message
-        .arguments()
+        .arguments
+        .iter()
         .map(|argument| argument.name.unraw().to_string())
         .collect();
 
-    let arguments = message.arguments().zip(&names).map(|(argument, name)| {
-        // Marking an argument as unused must not change the wire format.
-        let bare = name
-            .strip_prefix('_')
-            .filter(|bare| !names.iter().any(|other| other == bare));
-        let ty = &argument.ty;
-        (bare.unwrap_or(name).to_owned(), quote!(#ty))
-    });
+    let arguments = message
+        .arguments
+        .iter()
+        .zip(&names)
+        .map(|(argument, name)| {
+            // Marking an argument as unused must not change the wire format.
+            let bare = name
+                .strip_prefix('_')
+                .filter(|bare| !names.iter().any(|other| other == bare));
+            (bare.unwrap_or(name).to_owned(), checked(&argument.ty))
+        });
 
     let reply = message
-        .reply_type()
+        .reply_type
+        .map(checked)
         .map(|reply_type| ("$reply".to_owned(), quote!(::greenroom::Reply<#reply_type>)));
     arguments.chain(reply).collect()
+}
+
+/// Returns a name for `ty` that causes no further errors if the check in `remote` fails.
+pub(super) fn checked(ty: &Type) -> TokenStream {
+    quote!(<#ty as ::greenroom::remote::Checked<__IS_SERIALIZABLE>>::Same)
 }

@@ -42,6 +42,9 @@ pub(crate) const RESERVED: &[&str] = &[
     "try_into",
 ];
 
+/// More methods of `ActorRef`. The handlers of an entity can have these names.
+pub(crate) const RESERVED_FOR_ACTORS: &[&str] = &["narrow", "restart"];
+
 /// Returns whether a call of the message `method` with `arguments` arguments could compile as a
 /// call of a method of `Pool`, which would shadow it.
 ///

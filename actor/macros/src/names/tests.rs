@@ -88,16 +88,17 @@ fn every_method_of_a_reference_is_reserved() {
     }
 
     // See `is_shadowed_by_pool`.
-    let pool_methods = ["broadcast", "resize", "size", "workers"];
+    let pool_methods = ["actor_ref", "broadcast", "resize", "size", "workers"];
     names.retain(|name| !pool_methods.contains(&name.as_str()));
 
     names.retain(|name| !RESERVED.contains(&name.as_str()));
+    names.retain(|name| !RESERVED_FOR_ACTORS.contains(&name.as_str()));
     assert!(names.is_empty(), "add to RESERVED: {names:?}");
 }
 
 #[test]
 fn reserved_names_are_rejected() {
-    for name in RESERVED {
+    for name in RESERVED.iter().chain(RESERVED_FOR_ACTORS) {
         let method = Ident::new(name, Span::call_site());
         let block = quote!(impl Counter { #[message] async fn #method(&mut self) {} });
         let generated = expand::actor(quote!(), block).to_string();
@@ -132,10 +133,10 @@ fn message_is_rejected_if_its_call_would_compile_as_another_method() {
 
 #[test]
 fn reserved_names_have_no_duplicates() {
-    let mut names = RESERVED.to_vec();
+    let mut names = [RESERVED, RESERVED_FOR_ACTORS].concat();
     names.sort_unstable();
     names.dedup();
-    assert_eq!(names.len(), RESERVED.len());
+    assert_eq!(names.len(), RESERVED.len() + RESERVED_FOR_ACTORS.len());
 }
 
 #[test]

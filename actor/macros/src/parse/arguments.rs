@@ -3,7 +3,14 @@
 use proc_macro2::Ident;
 use syn::ext::IdentExt;
 use syn::parse::{Parse, ParseStream};
-use syn::{LitStr, Path, Token, Visibility, parenthesized};
+use syn::{LitStr, Path, Token, Type, Visibility, parenthesized, token};
+
+use super::types;
+use crate::model::{AcceptedProtocol, Argument};
+
+mod keyword {
+    syn::custom_keyword!(local);
+}
 
 /// The arguments of `#[actor(..)]`, which may appear in any order.
 pub(crate) struct Arguments {
@@ -11,6 +18,7 @@ pub(crate) struct Arguments {
     pub(crate) enum_name: Option<Ident>,
     pub(crate) trait_name: Option<Ident>,
     pub(crate) derive: Vec<Path>,
+    pub(crate) accepts: Vec<AcceptedProtocol>,
     pub(crate) remote: Option<LitStr>,
     pub(crate) upgrade_from: Vec<Path>,
     pub(crate) downgrade_to: Vec<Path>,
@@ -25,6 +33,7 @@ impl Default for Arguments {
             enum_name: None,
             trait_name: None,
             derive: Vec::new(),
+            accepts: Vec::new(),
             remote: None,
             upgrade_from: Vec::new(),
             downgrade_to: Vec::new(),
@@ -49,6 +58,18 @@ impl Parse for Arguments {
 }
 
 impl Arguments {
+    /// Returns whether there is an argument other than `not_send`.
+    pub(super) fn describes_messages(&self) -> bool {
+        let has_name =
+            self.enum_name.is_some() || self.trait_name.is_some() || self.remote.is_some();
+        let has_list = [&self.derive, &self.upgrade_from, &self.downgrade_to]
+            .iter()
+            .any(|list| !list.is_empty());
+        let has_visibility = !matches!(self.visibility, Visibility::Inherited);
+
+        has_name || has_list || has_visibility || !self.accepts.is_empty() || self.is_untraced
+    }
+
     fn parse_one(&mut self, input: ParseStream<'_>) -> syn::Result<()> {
         if input.peek(Token![pub]) {
             let visibility: Visibility = input.parse()?;
@@ -66,6 +87,13 @@ impl Arguments {
             "calls" => parse_value_once(&mut self.trait_name, &name, input),
             "remote" => parse_value_once(&mut self.remote, &name, input),
             "derive" => parse_path_list(&mut self.derive, input),
+            "accepts" => {
+                let content;
+                parenthesized!(content in input);
+                self.accepts
+                    .extend(content.parse_terminated(parse_accepted, Token![,])?);
+                Ok(())
+            }
             "upgrade_from" => parse_path_list(&mut self.upgrade_from, input),
             "downgrade_to" => parse_path_list(&mut self.downgrade_to, input),
             "untraced" => {
@@ -79,14 +107,60 @@ impl Arguments {
             other => {
                 let text = format!(
                     "unknown argument `{other}`: expected a visibility such as `pub`, \
-                     `msg = Name`, `calls = Name`, `derive(Trait, ..)`, `untraced`, `not_send`, \
-                     `remote = \"name@1\"`, `upgrade_from(Messages, ..)` or \
+                     `msg = Name`, `calls = Name`, `derive(Trait, ..)`, \
+                     `accepts(ProtocolMsg, ..)`, `untraced`, `not_send`, `remote = \"name@1\"`, \
+                     `upgrade_from(Messages, ..)` or \
                      `downgrade_to(Messages, ..)` (the last two require `remote`)"
                 );
                 Err(syn::Error::new_spanned(name, text))
             }
         }
     }
+}
+
+/// Parses `PlayerMsg` or `PlayerMsg as Variant`, either of which may be in `local(..)`.
+fn parse_accepted(input: ParseStream<'_>) -> syn::Result<AcceptedProtocol> {
+    if input.peek(keyword::local) && input.peek2(token::Paren) {
+        input.parse::<keyword::local>()?;
+        let content;
+        parenthesized!(content in input);
+        return Ok(AcceptedProtocol {
+            is_local: true,
+            ..parse_accepted(&content)?
+        });
+    }
+
+    let ty: Type = input.parse()?;
+    let variant = match input.parse::<Option<Token![as]>>()? {
+        Some(_) => input.parse()?,
+        None => default_variant(&ty)?,
+    };
+
+    let message = Argument {
+        name: Ident::new("message", variant.span()),
+        ty: Box::new(ty),
+    };
+    Ok(AcceptedProtocol {
+        variant,
+        message,
+        is_local: false,
+    })
+}
+
+/// Returns `Player` for `PlayerMsg`.
+fn default_variant(ty: &Type) -> syn::Result<Ident> {
+    let variant = types::last_segment(ty).and_then(|segment| {
+        let name = segment.ident.to_string();
+        let mut variant: Ident = syn::parse_str(name.strip_suffix("Msg")?).ok()?;
+        variant.set_span(segment.ident.span());
+        Some(variant)
+    });
+
+    variant.ok_or_else(|| {
+        let text = "expected the message type of a protocol, such as `PlayerMsg` for the trait \
+                    `Player`: if its name does not end in `Msg`, name its variant with `as Name`";
+        syn::Error::new_spanned(ty, text)
+    })
 }
 
 pub(crate) fn parse_path_list(paths: &mut Vec<Path>, input: ParseStream<'_>) -> syn::Result<()> {

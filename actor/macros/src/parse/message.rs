@@ -21,7 +21,7 @@ pub(super) fn parse(
     let mut method_errors = Errors::default();
     signature::check(method, &mut method_errors);
     signature::check_receiver(&method.sig, &mut method_errors);
-    check_name(&method.sig.ident, &mut method_errors);
+    check_name(&method.sig.ident, names::RESERVED, &mut method_errors);
 
     let variant = method_errors.ok_or_record(names::variant(&method.sig.ident));
     let inputs = inputs(method, self_type, &mut method_errors);
@@ -47,8 +47,8 @@ pub(super) fn parse(
     })
 }
 
-fn check_name(method: &Ident, errors: &mut Errors) {
-    if names::RESERVED.iter().any(|name| method.unraw() == name) {
+fn check_name(method: &Ident, reserved: &[&str], errors: &mut Errors) {
+    if reserved.iter().any(|name| method.unraw() == name) {
         let text = format!(
             "the message name `{method}` is reserved, because it conflicts with a method of actor \
              references: rename the method"
@@ -57,8 +57,10 @@ fn check_name(method: &Ident, errors: &mut Errors) {
     }
 }
 
-/// Reports a message that a pool would mistake for a request to itself.
-pub(super) fn check_pool_call(message: &Message, errors: &mut Errors) {
+/// Reports a message that an actor's reference or pool would mistake for a request to itself.
+pub(super) fn check_actor_call(message: &Message, errors: &mut Errors) {
+    check_name(&message.method, names::RESERVED_FOR_ACTORS, errors);
+
     if names::is_shadowed_by_pool(&message.method, message.arguments().count()) {
         let text = "on a pool, this call would change the number of workers instead of sending the \
                     message: rename the method";

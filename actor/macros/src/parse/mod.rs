@@ -3,8 +3,10 @@
 mod arguments;
 mod attributes;
 mod context;
+mod duplicates;
 mod hook;
 mod message;
+pub(crate) mod protocol;
 mod signature;
 pub(crate) mod types;
 
@@ -13,7 +15,7 @@ use quote::ToTokens;
 use syn::ext::IdentExt;
 use syn::spanned::Spanned;
 use syn::visit_mut::VisitMut;
-use syn::{Attribute, Generics, ImplItem, ImplItemFn, Item, ItemImpl, LitStr};
+use syn::{Attribute, Generics, ImplItem, ImplItemFn, Item, ItemImpl, Type};
 
 pub(crate) use arguments::{Arguments, parse_path_list, parse_value_once};
 pub(crate) use attributes::is_message;
@@ -21,7 +23,8 @@ pub(crate) use context::BlockKind;
 pub(crate) use signature::typed_inputs;
 
 use crate::error::Errors;
-use crate::model::{Actor, ActorConfig, Hook, HookKind, Message};
+use crate::generics::{self, StateAccess};
+use crate::model::{Actor, ActorConfig, HookKind};
 use attributes::Role;
 
 /// Parses `item` as an inherent `impl` block.
@@ -30,12 +33,13 @@ use attributes::Role;
 ///
 /// Fails for any other item. The error comes with the tokens to emit in place of the item.
 pub(crate) fn block(item: TokenStream) -> Result<ItemImpl, (TokenStream, syn::Error)> {
-    let usage = "`#[actor]` can only be used on an inherent `impl` block: `impl Counter { .. }`";
+    let usage = "`#[actor]` can only be used on an `impl` block or a trait: `impl Counter { .. }`";
     match syn::parse2::<Item>(item.clone()) {
         Ok(Item::Impl(mut block)) => {
             let misplaced = match (&block.trait_, &block.unsafety) {
                 (Some((path, _)), _) => {
-                    let text = format!("{usage}; the macro generates the `impl Actor`");
+                    let text = "`#[actor]` generates the `impl Actor`: put it on an inherent \
+                                block, as in `impl Counter { .. }`";
                     Some(syn::Error::new_spanned(path, text))
                 }
                 (None, Some(token)) => Some(syn::Error::new_spanned(token, usage)),
@@ -66,12 +70,13 @@ pub(crate) fn block(item: TokenStream) -> Result<ItemImpl, (TokenStream, syn::Er
 /// model, so that one mistake produces one error.
 pub(crate) fn actor(
     kind: BlockKind,
-    arguments: Arguments,
+    mut arguments: Arguments,
     block: &mut ItemImpl,
     errors: &mut Errors,
 ) -> Option<Actor> {
     let mut messages = Vec::new();
     let mut hooks = Vec::new();
+    let mut access = StateAccess::Moved;
 
     for item in &mut block.items {
         let Some(attributes) = attributes_mut(item) else {
@@ -88,6 +93,9 @@ pub(crate) fn actor(
         {
             context::check(method, kind, errors);
             method.attrs.push(attributes::allow_pass_by_value());
+            if signature::shares_state(method) {
+                access = StateAccess::Shared;
+            }
         }
 
         match (role, &*item) {
@@ -107,23 +115,89 @@ pub(crate) fn actor(
 
     if kind == BlockKind::Actor {
         for message in &messages {
-            message::check_pool_call(message, errors);
+            message::check_actor_call(message, errors);
         }
     }
 
-    remove_duplicate_variants(&mut messages, errors);
-    remove_duplicate_hooks(&mut hooks, errors);
+    duplicates::remove_messages(&mut messages, errors);
+    duplicates::remove_hooks(&mut hooks, errors);
 
-    let generics = generics(block, errors)?;
-    let config = resolve_config(arguments, block, errors)?;
+    let mut protocols = std::mem::take(&mut arguments.accepts);
+    duplicates::remove_protocols(&mut protocols, &messages, errors);
 
-    Some(Actor {
-        self_type: (*block.self_ty).clone(),
+    if arguments.is_not_send {
+        access = StateAccess::OneThread;
+    }
+
+    let self_type = (*block.self_ty).clone();
+    let generics = generics(&block.generics, &self_type, errors)?;
+    let mut actor = Actor {
+        config: resolve_config(arguments, &self_type, errors)?,
+        self_type,
+        message_generics: generics.clone(),
         generics,
-        config,
         messages,
+        protocols,
         hooks,
-    })
+    };
+
+    if kind == BlockKind::Actor {
+        resolve_generics(&mut actor, &mut block.generics, access);
+        check_remote_is_plain(&mut actor, errors);
+    }
+
+    Some(actor)
+}
+
+/// Decides whether the message type is generic, and adds the implied bounds to `actor` and to the
+/// generics of its block. The block needs them too, because only an `Actor` has a `Context`.
+fn resolve_generics(actor: &mut Actor, block: &mut Generics, access: StateAccess) {
+    require_sendable_messages(actor, block);
+
+    let resolved = |generics: &Generics| {
+        let mut generics = generics.clone();
+        types::ReplaceSelf(&actor.self_type).visit_generics_mut(&mut generics);
+        generics
+    };
+
+    // The bounds can relate the parameters to each other, so the enum has all of them or none.
+    actor.message_generics = match generic_message_type(actor) {
+        Some(_) => resolved(block),
+        None => Generics::default(),
+    };
+
+    generics::require_of_state(block, &actor.self_type, access);
+    actor.generics = resolved(block);
+}
+
+fn require_sendable_messages(actor: &Actor, generics: &mut Generics) {
+    // A message that `cfg` removes must not restrict the actor.
+    let unconditional = actor.variants().filter(|variant| variant.cfgs.is_empty());
+    generics::require_sendable(generics, unconditional.flat_map(|variant| variant.types()));
+}
+
+/// Returns the first type in a message that uses a generic parameter.
+fn generic_message_type(actor: &Actor) -> Option<&Type> {
+    actor
+        .variants()
+        .flat_map(|variant| variant.types())
+        .find(|ty| generics::uses_any(ty, &actor.generics))
+}
+
+/// Reports a generic message type with a remote name, and removes the name.
+fn check_remote_is_plain(actor: &mut Actor, errors: &mut Errors) {
+    let parameters = &actor.message_generics.params;
+    if actor.config.remote.is_none() || parameters.is_empty() {
+        return;
+    }
+
+    let text = "the messages of a remote actor or protocol cannot be generic: different message \
+                types would share one remote name";
+    match generic_message_type(actor) {
+        Some(ty) => errors.push_spanned(ty, text),
+        None => errors.push_spanned(parameters, text),
+    }
+    actor.config.remote = None;
 }
 
 fn attributes_mut(item: &mut ImplItem) -> Option<&mut Vec<Attribute>> {
@@ -163,10 +237,9 @@ fn check_missing_hook_attribute(method: &ImplItemFn, errors: &mut Errors) {
 
 fn resolve_config(
     arguments: Arguments,
-    block: &ItemImpl,
+    self_type: &Type,
     errors: &mut Errors,
 ) -> Option<ActorConfig> {
-    let self_type = &*block.self_ty;
     let Some(name) = types::last_segment(self_type).map(|segment| &segment.ident) else {
         errors.push_spanned(
             self_type,
@@ -189,10 +262,9 @@ fn resolve_config(
     }
 
     let mut remote = arguments.remote;
-    if let Some(name) = &remote
-        && !check_remote(name, block, errors)
-    {
-        remote = None;
+    if let Some(name) = remote.take_if(|name| name.value().trim().is_empty()) {
+        let text = "the remote name cannot be empty: use a name such as `\"shop/counter@1\"`";
+        errors.push_spanned(name, text);
     }
 
     Some(ActorConfig {
@@ -208,98 +280,16 @@ fn resolve_config(
     })
 }
 
-/// Checks that `name` is not empty and that the actor has no type parameters. Returns `false` after
-/// recording an error.
-fn check_remote(name: &LitStr, block: &ItemImpl, errors: &mut Errors) -> bool {
-    if name.value().trim().is_empty() {
-        let text = "the remote name cannot be empty: use a name such as `\"shop/counter@1\"`";
-        errors.push_spanned(name, text);
-        return false;
-    }
-
-    if let Some(parameter) = block.generics.type_params().next() {
-        let text = "a remote actor cannot have type parameters: different message types would \
-                    share one remote name";
-        errors.push_spanned(parameter, text);
-        return false;
-    }
-
-    true
-}
-
-/// Returns the block's generics for use on the enum and the trait, with `Self` replaced.
-fn generics(block: &ItemImpl, errors: &mut Errors) -> Option<Generics> {
-    if let Some(lifetime) = block.generics.lifetimes().next() {
+/// Returns the `declared` generics for use outside their block, with `Self` replaced.
+fn generics(declared: &Generics, self_type: &Type, errors: &mut Errors) -> Option<Generics> {
+    if let Some(lifetime) = declared.lifetimes().next() {
         let text = "an actor must be `'static` and cannot have lifetime parameters: use owned data \
                     or an `Arc`";
         errors.push_spanned(&lifetime.lifetime, text);
         return None;
     }
 
-    let mut generics = block.generics.clone();
-    types::ReplaceSelf(&block.self_ty).visit_generics_mut(&mut generics);
+    let mut generics = declared.clone();
+    types::ReplaceSelf(self_type).visit_generics_mut(&mut generics);
     Some(generics)
-}
-
-/// A method that a check for duplicates has accepted.
-struct Seen<K> {
-    /// What must be unique: the variant of a message, or the kind of a hook.
-    key: K,
-    method: Ident,
-    has_cfg: bool,
-}
-
-/// Reports and removes messages whose variant name is already in use. If both messages have `cfg`
-/// attributes, the check is left to the compiler.
-fn remove_duplicate_variants(messages: &mut Vec<Message>, errors: &mut Errors) {
-    let mut seen: Vec<Seen<Ident>> = Vec::new();
-    messages.retain(|message| {
-        let has_cfg = !message.cfgs.is_empty();
-        let duplicate = seen
-            .iter()
-            .find(|other| other.key == message.variant && !(has_cfg && other.has_cfg));
-        if let Some(other) = duplicate {
-            let text = format!(
-                "`{}` and `{}` both map to the variant `{}`: rename one of the methods",
-                message.method, other.method, other.key
-            );
-            errors.push_spanned(&message.method, text);
-            return false;
-        }
-
-        seen.push(Seen {
-            key: message.variant.clone(),
-            method: message.method.clone(),
-            has_cfg,
-        });
-        true
-    });
-}
-
-/// Reports and removes hooks of a kind that is already defined. If both hooks have `cfg`
-/// attributes, the check is left to the compiler.
-fn remove_duplicate_hooks(hooks: &mut Vec<Hook>, errors: &mut Errors) {
-    let mut seen: Vec<Seen<HookKind>> = Vec::new();
-    hooks.retain(|hook| {
-        let has_cfg = !hook.cfgs.is_empty();
-        let duplicate = seen
-            .iter()
-            .find(|other| other.key == hook.kind && !(has_cfg && other.has_cfg));
-        if let Some(other) = duplicate {
-            let text = format!(
-                "an actor can have only one `#[{}]` hook, and `{}` is already marked as one",
-                hook.kind.name(),
-                other.method
-            );
-            errors.push_spanned(&hook.method, text);
-            return false;
-        }
-
-        seen.push(Seen {
-            key: hook.kind,
-            method: hook.method.clone(),
-            has_cfg,
-        });
-        true
-    });
 }

@@ -68,6 +68,20 @@ pub(super) fn check_receiver(signature: &Signature, errors: &mut Errors) {
     }
 }
 
+/// Returns whether the future of `method` holds `&self`, in every configuration.
+pub(super) fn shares_state(method: &ImplItemFn) -> bool {
+    let is_conditional = method
+        .attrs
+        .iter()
+        .any(|attribute| attribute.path().is_ident("cfg"));
+    let is_shared = method
+        .sig
+        .receiver()
+        .is_some_and(|receiver| matches!(receiver.kind, ReceiverKind::Reference(_, _, None)));
+
+    method.sig.asyncness.is_some() && is_shared && !is_conditional
+}
+
 /// Returns the parameters after the receiver.
 pub(crate) fn typed_inputs(signature: &Signature) -> impl Iterator<Item = &PatType> {
     signature.inputs.iter().filter_map(|input| match input {

@@ -27,7 +27,7 @@ pub(crate) fn last_segment(ty: &Type) -> Option<&PathSegment> {
 }
 
 /// Returns whether `ty` is a reference to a `Context` or an `EntityContext`.
-pub(super) fn is_context(ty: &Type) -> bool {
+pub(crate) fn is_context(ty: &Type) -> bool {
     match ungroup(ty) {
         Type::Reference(reference) => last_segment(&reference.elem)
             .is_some_and(|segment| segment.ident == "Context" || segment.ident == "EntityContext"),
@@ -58,7 +58,7 @@ pub(super) fn name_if_generic_over_self(ty: &Type) -> Option<&Ident> {
     }
 }
 
-fn type_arguments(segment: &PathSegment) -> Vec<&Type> {
+pub(super) fn type_arguments(segment: &PathSegment) -> Vec<&Type> {
     let PathArguments::AngleBracketed(list) = &segment.arguments else {
         return Vec::new();
     };
@@ -224,7 +224,7 @@ pub(crate) fn replace_self(ty: &mut Type, self_type: &Type) {
 }
 
 /// A visitor that replaces `Self` with the given type.
-pub(super) struct ReplaceSelf<'a>(pub(super) &'a Type);
+pub(crate) struct ReplaceSelf<'a>(pub(crate) &'a Type);
 
 impl ReplaceSelf<'_> {
     /// Rewrites `Self::X` as `<Counter>::X`.

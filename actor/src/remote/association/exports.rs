@@ -9,6 +9,7 @@ use rand_chacha::ChaCha12Rng;
 use rand_core::{Rng, SeedableRng};
 
 use super::Association;
+use super::any_ref::AnyRef;
 use super::drop_barrier::DropBarrier;
 use super::ref_counting::TypedActorId;
 use crate::dead_letters::Recipient;
@@ -48,8 +49,7 @@ pub(in crate::remote) trait AnyInboundQueue: Send + Sync {
     /// Returns the actor as its dead letters describe it.
     fn recipient(&self) -> Recipient;
 
-    /// Returns the actor as a boxed `ActorRef<M>`.
-    fn actor(&self) -> Box<dyn std::any::Any>;
+    fn actor(&self) -> AnyRef;
 
     fn unwatch(&self, watcher: WatcherId);
 
@@ -108,6 +108,15 @@ impl ExportTable {
         let export_id = *self.ids_by_actor.get(id)?;
         self.exports.get_mut(&export_id)?.sent_refs += 1;
         Some(export_id)
+    }
+
+    /// Returns the number of an export of `actor`, with any message type.
+    pub(in crate::remote) fn number_of(&self, actor: WatcherId) -> Option<u64> {
+        let (_, export_id) = self
+            .ids_by_actor
+            .range(TypedActorId::all_of(actor))
+            .next()?;
+        Some(export_id.number)
     }
 
     /// Exports an actor whose reference is sent for the first time, and returns the new ID.

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 use super::batcher::{MessageBatcher, OutgoingMessage};
 use super::ref_counting::TypedActorId;
 use crate::dead_letters::Recipient;
-use crate::id::ActorId;
+use crate::id::{ActorId, ActorPath};
 use crate::mailbox::{RefusalReason, Reservation, Waiters};
 use crate::refs::{Watcher, WatcherId};
 use crate::remote::flow_control::{CreditGrant, SendWindow};
@@ -17,6 +17,9 @@ use crate::signal::{StopReason, Terminated};
 use crate::sync::SpinLock;
 
 /// The peer's actors to which this node has received references.
+///
+/// An actor has one entry for each message type with which it was received, and all of them have
+/// the same local ID.
 #[derive(Default)]
 pub(in crate::remote) struct ImportTable {
     entries: BTreeMap<ExportId, ImportEntry>,
@@ -38,6 +41,33 @@ impl ImportTable {
         self.entries
             .get(export_id)
             .map(|entry| Arc::clone(&entry.actor))
+    }
+
+    /// Returns the local ID of the actor at `path`, if it is already imported with another export
+    /// ID. The export IDs of one actor differ only in their keys.
+    pub(in crate::remote) fn id_of_same_actor(
+        &self,
+        export_id: ExportId,
+        path: &ActorPath,
+    ) -> Option<ActorId> {
+        let with = |key| ExportId { key, ..export_id };
+        let (_, entry) = self.entries.range(with(u64::MIN)..=with(u64::MAX)).next()?;
+
+        // A node of an earlier release can give one number to actors of different systems.
+        (entry.actor.recipient.path == *path).then_some(entry.actor.id)
+    }
+
+    /// Returns the imports of the same actor as `import` that have other message types.
+    pub(in crate::remote) fn siblings(&self, import: &Import) -> Vec<Arc<Import>> {
+        let Some(entry) = self.entries.get(&import.export_id) else {
+            return Vec::new();
+        };
+
+        self.ids_by_actor
+            .range(TypedActorId::all_of(entry.id.actor))
+            .filter(|(_, export_id)| **export_id != import.export_id)
+            .filter_map(|(_, export_id)| self.get(export_id))
+            .collect()
     }
 
     /// Counts a received reference and returns its import, or `None` if it is not yet imported.
@@ -86,7 +116,13 @@ impl ImportTable {
         id: &TypedActorId,
     ) -> Option<ExportId> {
         let export_id = *self.ids_by_actor.get(id)?;
-        self.entries.get_mut(&export_id)?.release_counts.sent_back += 1;
+
+        // The peer may already have removed an export that this node has released.
+        let entry = self
+            .entries
+            .get_mut(&export_id)
+            .filter(|entry| entry.ref_count > 0)?;
+        entry.release_counts.sent_back += 1;
         Some(export_id)
     }
 
@@ -129,7 +165,12 @@ impl ImportTable {
 
     pub(in crate::remote) fn remove(&mut self, export_id: &ExportId) -> Option<Arc<Import>> {
         let entry = self.entries.remove(export_id)?;
-        self.ids_by_actor.remove(&entry.id);
+
+        // A new export of the actor can arrive before the end of the previous one.
+        if self.ids_by_actor.get(&entry.id) == Some(export_id) {
+            self.ids_by_actor.remove(&entry.id);
+        }
+
         Some(entry.actor)
     }
 
@@ -158,6 +199,8 @@ pub(in crate::remote) struct Import {
     /// The ID that the local system assigned to the actor.
     pub(in crate::remote) id: ActorId,
     pub(in crate::remote) export_id: ExportId,
+    /// The fingerprint of the message type.
+    pub(in crate::remote) fingerprint: u64,
     /// The actor's path on its own node, and its message type.
     pub(in crate::remote) recipient: Arc<Recipient>,
     state: SpinLock<ImportState>,
@@ -182,7 +225,12 @@ impl ImportState {
 }
 
 impl Import {
-    pub(in crate::remote) fn new(id: ActorId, export_id: ExportId, recipient: Recipient) -> Self {
+    pub(in crate::remote) fn new(
+        id: ActorId,
+        export_id: ExportId,
+        fingerprint: u64,
+        recipient: Recipient,
+    ) -> Self {
         let state = ImportState {
             window: SendWindow::new(),
             batcher: MessageBatcher::default(),
@@ -195,6 +243,7 @@ impl Import {
         Self {
             id,
             export_id,
+            fingerprint,
             recipient: Arc::new(recipient),
             state: SpinLock::new(state),
         }

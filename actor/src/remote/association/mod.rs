@@ -1,5 +1,6 @@
 //! [`Association`]: the state shared by all references, replies and messages for one peer.
 
+pub(super) mod any_ref;
 mod attachment_metadata;
 pub(super) mod batcher;
 pub(super) mod codec_scope;

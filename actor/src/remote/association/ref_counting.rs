@@ -10,6 +10,7 @@
 //! For the same reason, a reference that was received on one of a peer's two channels and is sent
 //! back on the other does not become local again. It is relayed through the sender.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -46,11 +47,19 @@ impl From<&WireRef> for Descriptor {
 }
 
 /// The local identity of an actor and the fingerprint of a message type. An actor that accepts
-/// several message versions is exported once per version.
+/// several message versions or protocols is exported once for each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::remote) struct TypedActorId {
     pub(in crate::remote) actor: WatcherId,
     pub(in crate::remote) fingerprint: u64,
+}
+
+impl TypedActorId {
+    /// Returns the IDs of `actor` with every message type.
+    pub(in crate::remote) fn all_of(actor: WatcherId) -> RangeInclusive<Self> {
+        let with = |fingerprint| Self { actor, fingerprint };
+        with(u64::MIN)..=with(u64::MAX)
+    }
 }
 
 impl Association {
@@ -66,8 +75,11 @@ impl Association {
                 return existing;
             }
 
-            let id = self.environment.next_id();
-            let actor = Arc::new(Import::new(id, export_id, recipient()));
+            let recipient = recipient();
+            let id = imports
+                .id_of_same_actor(export_id, &recipient.path)
+                .unwrap_or_else(|| self.environment.next_id());
+            let actor = Arc::new(Import::new(id, export_id, fingerprint, recipient));
             let typed_id = TypedActorId {
                 actor: self.watcher_id(id),
                 fingerprint,

@@ -52,7 +52,7 @@ pub(in crate::remote) struct PublishedActor {
     pub(in crate::remote) type_name: TypeName,
     pub(in crate::remote) channel: Channel,
     export: Arc<ExportFn>,
-    /// Adapters to the same actor for the other message versions that it accepts.
+    /// Adapters to the same actor for the other versions and the protocols that it accepts.
     pub(in crate::remote) other_versions: Arc<[Self]>,
 }
 
@@ -61,14 +61,29 @@ type ExportFn = dyn Fn(&Arc<Association>) -> Result<WireRef, &'static str> + Sen
 
 impl PublishedActor {
     pub(in crate::remote) fn new<M: RemoteMessage>(actor: &ActorRef<M>, channel: Channel) -> Self {
-        let other_versions = Versions::<M>::declared().accepted.into_iter();
+        let versions = Versions::<M>::declared();
+        let mut other_versions = Vec::new();
+        for accept in versions.accepted {
+            other_versions.push(accept(actor, channel));
+        }
+        for accept in versions.protocols {
+            accept(actor, channel).push_with_versions(&mut other_versions);
+        }
+
         let actor = actor.clone();
         Self {
-            other_versions: other_versions.map(|other| other(&actor, channel)).collect(),
+            other_versions: other_versions.into(),
             type_name: TypeName::of::<M>(),
             channel,
             export: Arc::new(move |association| association.encode_ref(&actor)),
         }
+    }
+
+    /// Adds this actor and its other versions to `list`.
+    fn push_with_versions(self, list: &mut Vec<Self>) {
+        let other_versions = Arc::clone(&self.other_versions);
+        list.push(self);
+        list.extend(other_versions.iter().cloned());
     }
 }
 

@@ -6,6 +6,7 @@ mod ref_serialization;
 #[cfg(feature = "testkit")]
 pub(super) mod reflection;
 pub(super) mod remote_message;
+pub(super) mod remote_value;
 pub(super) mod routed;
 pub(super) mod versions;
 

@@ -16,7 +16,7 @@ use super::routed::ShardedRefFn;
 use crate::codec::reflection::{Embedded, MessageType, StoredType};
 use crate::dead_letters::Recipient;
 use crate::id::ActorPath;
-use crate::refs::{ActorRef, Reply, Watcher, WatcherId};
+use crate::refs::{ActorRef, AnyActor, Reply, Watcher, WatcherId};
 use crate::remote::association::Association;
 use crate::remote::association::codec_scope::{self, Message};
 use crate::remote::association::imports::Import;
@@ -180,11 +180,13 @@ impl Association {
             fingerprint,
         };
 
-        if let Some(export_id) = self.imports.lock().record_ref_sent_back(&id) {
+        // The actor's node, or one that routes to a sharded actor, narrows the reference again.
+        let original = port.narrowed_from().unwrap_or(&**port);
+        if let Some(export_id) = self.send_back(id, original) {
             return Ok(WireRef::ReceiverHosted(export_id));
         }
 
-        let prefix = if port.is_sharded() {
+        let prefix = if original.is_sharded() {
             SHARDED_PREFIX
         } else {
             ""
@@ -206,8 +208,12 @@ impl Association {
                 return Err(TOO_MANY_ACTORS);
             }
 
-            let make_queue = |export_id| InboundQueue::new(self, export_id, actor) as _;
-            exports.insert(id, owner, watcher_id, port.id().as_u64(), make_queue)
+            let make_queue =
+                |export_id| InboundQueue::new(self, export_id, actor, M::NARROWINGS) as _;
+            let number = exports
+                .number_of(id.actor)
+                .unwrap_or_else(|| self.new_number(original));
+            exports.insert(id, owner, watcher_id, number, make_queue)
         };
 
         let association = Arc::downgrade(self);
@@ -220,6 +226,25 @@ impl Association {
         });
 
         Ok(WireRef::SenderHosted(export_id, path, fingerprint))
+    }
+
+    /// Returns the peer's export ID for one of its own actors, and counts the reference as sent.
+    fn send_back(&self, id: TypedActorId, original: &dyn AnyActor) -> Option<ExportId> {
+        let mut imports = self.imports.lock();
+        imports.record_ref_sent_back(&id).or_else(|| {
+            let fingerprint = original.imported_as()?;
+            imports.record_ref_sent_back(&TypedActorId { fingerprint, ..id })
+        })
+    }
+
+    /// Returns the number by which the peer tells `actor` from all others of this node.
+    fn new_number(&self, actor: &dyn AnyActor) -> u64 {
+        // IDs are unique only within a system.
+        if Arc::ptr_eq(actor.environment(), &self.environment) {
+            actor.id().as_u64()
+        } else {
+            self.environment.next_id().as_u64()
+        }
     }
 
     /// Resolves a reference received from the peer, importing the actor if it lives there.
@@ -263,13 +288,13 @@ impl Association {
 
                 let actor = queue
                     .actor()
-                    .downcast::<ActorRef<M>>()
-                    .map_err(|_| "the referenced actor has another message type")?;
+                    .downcast()
+                    .ok_or("the referenced actor has another message type")?;
 
                 self.exports.lock().record_ref_returned(&export_id);
                 self.release_export(export_id);
 
-                Ok(*actor)
+                Ok(actor)
             }
         }
     }
@@ -277,7 +302,7 @@ impl Association {
     /// Returns a reference to the sharded actor at `path`, if this node routes to its type.
     fn sharded_ref<M: RemoteMessage>(&self, path: &str) -> Option<ActorRef<M>> {
         let (parent, name) = path.rsplit_once('/')?;
-        self.environment.services.get::<ShardedRefFn<M>>(parent)?(name)
+        self.environment.services.get::<ShardedRefFn>(parent)?(name)?.downcast()
     }
 
     /// Returns a stopped reference for use when a message from the peer refers to a local actor
@@ -288,6 +313,7 @@ impl Association {
             let actor = Import::new(
                 self.environment.next_id(),
                 ExportId::NULL,
+                0,
                 Recipient::unknown(),
             );
             actor.terminate(&StopReason::Stopped);

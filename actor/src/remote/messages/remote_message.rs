@@ -6,6 +6,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::versions::Versions;
+use crate::remote::association::any_ref::Narrowing;
 
 /// A message type that can be sent to an actor on another node.
 ///
@@ -46,6 +47,10 @@ pub trait RemoteMessage: Serialize + DeserializeOwned + Send + 'static {
     /// for the replies to those that it has forwarded to the next owner of a shard.
     /// Default: `false`.
     const IS_LOSS_TOLERANT: bool = false;
+
+    /// The conversions of a reference to those of the protocols that other nodes may use.
+    #[doc(hidden)]
+    const NARROWINGS: &'static [Narrowing] = &[];
 
     /// Declares the other versions of this message type that the program supports. The macro
     /// implements it from `upgrade_from(..)` and `downgrade_to(..)`; see [`Versions`] for an

@@ -6,13 +6,14 @@ use serde::{Deserialize, Serialize};
 
 use super::remote_message::RemoteMessage;
 use super::versions::Versions;
-use crate::refs::{ActorRef, Reply};
+use crate::refs::Reply;
+use crate::remote::association::any_ref::AnyRef;
 use crate::remote::association::codec_scope::Message;
 use crate::remote::wire::StopMode;
 
 /// Returns this node's reference to the sharded actor with a given name. The system's registry has
 /// one for each type, under the path of the actors' parent.
-pub(in crate::remote) type ShardedRefFn<M> = Arc<dyn Fn(&str) -> Option<ActorRef<M>> + Send + Sync>;
+pub(in crate::remote) type ShardedRefFn = Arc<dyn Fn(&str) -> Option<AnyRef> + Send + Sync>;
 
 /// A request to a shard whose actors handle `M`.
 #[derive(Serialize, Deserialize)]

@@ -12,7 +12,7 @@ use super::routed::Routed;
 #[cfg(feature = "testkit")]
 use crate::codec::reflection::MessageType;
 use crate::failure::Failure;
-use crate::refs::{ActorRef, Adapter};
+use crate::refs::{Accepts, ActorRef, Adapter};
 use crate::remote::connection::Channel;
 
 /// The other versions of a message type that a program supports, which make rolling upgrades
@@ -80,6 +80,8 @@ use crate::remote::connection::Channel;
 pub struct Versions<M> {
     pub(in crate::remote) accepted: Vec<AcceptFn<M>>,
     pub(in crate::remote) downgrades: Vec<Downgrade<M>>,
+    /// The protocols as which an actor can also be looked up.
+    pub(super) protocols: Vec<AcceptFn<M>>,
     /// The same conversions, for the shards of actors that handle `M`.
     pub(super) routed_accepted: Vec<AcceptFn<Routed<M>>>,
     pub(super) routed_downgrades: Vec<Downgrade<Routed<M>>>,
@@ -117,6 +119,7 @@ impl<M: RemoteMessage> Versions<M> {
         let mut versions = Self {
             accepted: Vec::new(),
             downgrades: Vec::new(),
+            protocols: Vec::new(),
             routed_accepted: Vec::new(),
             routed_downgrades: Vec::new(),
             #[cfg(feature = "testkit")]
@@ -145,6 +148,16 @@ impl<M: RemoteMessage> Versions<M> {
             let convert = |other: Routed<Other>| other.try_map(|other| Ok(M::from(other)));
             PublishedActor::new(&adapt_ref(shard, convert), channel)
         });
+    }
+
+    /// Lets nodes look up the actor with the message type of one of its protocols.
+    #[doc(hidden)]
+    pub fn accept_protocol<Protocol: RemoteMessage>(&mut self)
+    where
+        M: Accepts<Protocol>,
+    {
+        self.protocols
+            .push(|actor, channel| PublishedActor::new(&actor.narrow::<Protocol>(), channel));
     }
 
     /// Sends messages as version `Other` to remote actors that are published with that type.

@@ -15,8 +15,8 @@ use futures::future::BoxFuture;
 use crate::dead_letters::DeadLetterReason;
 use crate::environment::Environment;
 use crate::id::{ActorId, ActorPath};
-use crate::mailbox::{Envelope, RefusalReason, Refused, Reservation};
-use crate::refs::{ActorRef, AnyActor, Deliver, Forwarder, Undelivered};
+use crate::mailbox::{Envelope, RefusalReason, Reservation};
+use crate::refs::{ActorRef, AnyActor, Deliver, Forwarder, Undelivered, map_envelope};
 use crate::remote::messages::lookup::RemoteLookupError;
 use crate::remote::messages::remote_message::RemoteMessage;
 use crate::remote::messages::routed::Routed;
@@ -92,23 +92,6 @@ pub(super) fn restore_routed<M: 'static>(routed: Routed<AnyMessage>) -> Routed<M
     routed.map(restore)
 }
 
-pub(super) fn map_envelope<M, N>(envelope: Envelope<M>, convert: fn(M) -> N) -> Envelope<N> {
-    Envelope {
-        message: convert(envelope.message),
-        attachment: envelope.attachment,
-    }
-}
-
-pub(super) fn map_undelivered<M, N>(error: Undelivered<M>, convert: fn(M) -> N) -> Undelivered<N> {
-    match error {
-        Undelivered::Lost(reason) => Undelivered::Lost(reason),
-        Undelivered::Refused(Refused { envelope, reason }) => {
-            let envelope = map_envelope(envelope, convert);
-            Refused { envelope, reason }.into()
-        }
-    }
-}
-
 /// Returns a reference to `target` that converts each message with `forward`, and a refused one
 /// with `back`.
 fn convert<N: Send + 'static, M: Send + 'static>(
@@ -149,7 +132,7 @@ impl<N: Send + 'static, M: 'static> Deliver<N> for Converted<N, M> {
     fn push(&self, envelope: Envelope<N>) -> Result<(), Undelivered<N>> {
         self.target
             .push(map_envelope(envelope, self.forward))
-            .map_err(|error| map_undelivered(error, self.back))
+            .map_err(|error| error.map(self.back))
     }
 
     fn poll_reserve(
@@ -168,7 +151,7 @@ impl<N: Send + 'static, M: 'static> Deliver<N> for Converted<N, M> {
         let envelope = map_envelope(envelope, self.forward);
         self.target
             .push_reserved(reservation, envelope)
-            .map_err(|error| map_undelivered(error, self.back))
+            .map_err(|error| error.map(self.back))
     }
 
     fn release(&self, reservation: &mut Reservation) {

@@ -8,12 +8,12 @@ use std::task::{Context, Poll, ready};
 use tokio::time::Instant;
 use tracing::Span;
 
-use super::any_message::{AnyMessage, GetFn, map_envelope};
+use super::any_message::{AnyMessage, GetFn};
 use super::handoff::Handoff;
 use super::router::Router;
 use crate::environment::Environment;
 use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation, StartDecision};
-use crate::refs::{ActorRef, Undelivered};
+use crate::refs::{ActorRef, Undelivered, map_envelope};
 use crate::remote::messages::routed::Routed;
 use crate::time::saturating_instant_add;
 use crate::tree::AnyCell;

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use greenroom_resilience::logging;
 
-use super::any_message::{GetFn, erase_routed, map_envelope, map_undelivered, restore_routed};
+use super::any_message::{GetFn, erase_routed, restore_routed};
 use super::host::Admission;
 use super::router::Router;
 use crate::environment::Environment;
@@ -14,7 +14,7 @@ use crate::id::{ActorId, ActorPath};
 use crate::mailbox::{
     Envelope, RefusalReason, Refused, Reservation, attach_current_span, must_yield,
 };
-use crate::refs::{ActorRef, AnyActor, Deliver, Undelivered, Watcher, WatcherId};
+use crate::refs::{ActorRef, AnyActor, Deliver, Undelivered, Watcher, WatcherId, map_envelope};
 use crate::remote::messages::remote_message::RemoteMessage;
 use crate::remote::messages::routed::Routed;
 use crate::remote::wire::StopMode;
@@ -215,7 +215,7 @@ impl<M: RemoteMessage> Deliver<Routed<M>> for RoutedRef<M> {
         let envelope = map_envelope(envelope, erase_routed);
         shard
             .receive(&self.router, endpoint.epoch, envelope)
-            .map_err(|refused| map_undelivered(refused.into(), restore_routed))
+            .map_err(|refused| Undelivered::from(refused).map(restore_routed))
     }
 
     fn poll_reserve(

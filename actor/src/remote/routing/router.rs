@@ -29,6 +29,7 @@ use crate::keyed::{
 };
 use crate::mailbox::{Envelope, HandlerStatus, RefusalReason, StartDecision};
 use crate::refs::{Watcher, WatcherId};
+use crate::remote::association::any_ref::AnyRef;
 use crate::remote::messages::remote_message::RemoteMessage;
 use crate::remote::messages::routed::{Routed, ShardedRefFn};
 use crate::remote::node::Node;
@@ -214,12 +215,15 @@ where
 fn register_sharded_refs<M: RemoteMessage>(router: &Arc<Router>, get_local: &Arc<GetFn<M>>) {
     let weak_router = Arc::downgrade(router);
     let get_local = Arc::downgrade(get_local);
-    let sharded_ref: ShardedRefFn<M> = Arc::new(move |name| {
+    let sharded_ref: ShardedRefFn = Arc::new(move |name| {
         let key = unescape_key(name).into_owned();
         check_key(&key).ok()?;
 
         let router = weak_router.upgrade()?;
-        Some(RoutedRef::for_key(&router, get_local.upgrade()?, key))
+        Some(AnyRef {
+            actor: Box::new(RoutedRef::for_key(&router, get_local.upgrade()?, key)),
+            narrowings: M::NARROWINGS,
+        })
     });
 
     // If the registry is full, such references are relayed like any others.

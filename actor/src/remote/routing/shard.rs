@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 
-use super::any_message::{AnyMessage, GetFn, erase, map_envelope, map_undelivered, restore};
+use super::any_message::{AnyMessage, GetFn, erase, restore};
 use super::host::{
     Admission, FULL, Host, Lease, Mailboxes, Outlet, Queued, is_ask, is_over, take_expired,
     with_key,
 };
 use super::router::{Router, ShardRoute};
 use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Waiters};
-use crate::refs::Undelivered;
+use crate::refs::{Undelivered, map_envelope};
 use crate::remote::link::peer_state::PeerState;
 use crate::remote::messages::routed::Routed;
 use crate::remote::node::Peer;
@@ -231,7 +231,7 @@ impl Shard {
         }
 
         self.forward(router, key, map_envelope(envelope, erase), admission)
-            .map_err(|error| map_undelivered(error, restore))
+            .map_err(|error| error.map(restore))
     }
 
     /// Sends a message of this node on the link, or queues it.

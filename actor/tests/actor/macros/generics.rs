@@ -1,4 +1,4 @@
-//! Generic actors: parameters and bounds carry over to the generated enum and trait.
+//! Generic actors: the parameters of the generated enum and trait, and the implied bounds.
 
 use std::fmt::Display;
 use std::marker::PhantomData;
@@ -181,4 +181,81 @@ fn debug_is_required_only_of_what_is_printed() {
         format!("{messages:?}"),
         "[Put([1], 2), Take(Reply { is_awaited: false }), Clear]"
     );
+}
+
+trait Store {
+    fn load(&self) -> impl Future<Output = u8> + Send;
+}
+
+impl Store for u8 {
+    async fn load(&self) -> Self {
+        *self
+    }
+}
+
+impl Store for &'static str {
+    async fn load(&self) -> u8 {
+        self.len() as u8
+    }
+}
+
+/// An actor whose messages use no parameter. It declares none of the bounds that actors need.
+struct Room<S, const BONUS: u8>(S);
+
+#[actor(derive(Debug))]
+impl<S: Store, const BONUS: u8> Room<S, BONUS> {
+    #[message]
+    async fn score(&self, _ctx: &mut Context<Self>) -> u8 {
+        self.0.load().await + BONUS
+    }
+}
+
+#[tokio::test]
+async fn message_type_is_plain_if_no_message_uses_a_parameter() {
+    let system = System::new("generics");
+    let rooms: [ActorRef<RoomMsg>; 2] = [
+        system.spawn("a", || Room::<_, 0>(7)).await.unwrap(),
+        system.spawn("b", || Room::<_, 1>("abc")).await.unwrap(),
+    ];
+
+    assert_eq!(rooms[0].score().await.unwrap(), 7);
+    assert_eq!(RoomCalls::score(&rooms[1]).await.unwrap(), 4);
+}
+
+/// An actor with parameters in its messages, of which only `C` need not be `Send`.
+struct Queue<T, I, C>(Vec<T>, PhantomData<fn(I, C)>);
+
+#[actor]
+impl<T, I: Iterator, C: 'static> Queue<T, I, C> {
+    #[message]
+    async fn push(&mut self, values: Vec<T>, _item: I::Item, _callback: fn(C)) -> Option<T> {
+        self.0.extend(values);
+        self.0.pop()
+    }
+}
+
+#[tokio::test]
+async fn parameters_of_messages_need_no_declared_bounds() {
+    let factory = || Queue::<_, Opaque, std::rc::Rc<u8>>(Vec::new(), PhantomData);
+    let system = System::new("generics");
+    let queue = system.spawn("queue", factory).await.unwrap();
+    assert_eq!(queue.push(vec!['a'], 0, drop).await.unwrap(), Some('a'));
+}
+
+/// An actor whose message names its own message type through the trait.
+struct Chain<T>(Option<T>);
+
+#[actor]
+impl<T> Chain<T> {
+    #[message]
+    fn pass(&mut self, value: T, _next: ActorRef<<Self as Actor>::Msg>) -> Option<T> {
+        self.0.replace(value)
+    }
+}
+
+#[tokio::test]
+async fn message_may_name_the_message_type_of_its_actor() {
+    let system = System::new("generics");
+    let chain = system.spawn("chain", || Chain(Some(1))).await.unwrap();
+    assert_eq!(chain.pass(2, chain.clone()).await.unwrap(), Some(1));
 }

@@ -10,6 +10,7 @@ mod hooks;
 mod ignored_replies;
 mod local_messages;
 mod not_send;
+mod protocols;
 mod retries;
 mod try_send;
 mod visibility;
