@@ -2,6 +2,7 @@
 //!
 //! | To test | Use |
 //! | --- | --- |
+//! | One handler, with its context and its reply | [`TestActor`], [`reply`] |
 //! | Actors in one system | [`run`] |
 //! | Nodes that use only remote actors (feature `remote`) | `run_cluster` |
 //! | An application on a `Cluster` (feature `cluster`) | `Simulation` |
@@ -24,7 +25,9 @@
 //! The guides are `docs/actors/testing.md` and `docs/cluster/simulation.md` in the repository.
 
 #[doc(inline)]
-pub use greenroom_actor::testkit::{DeadLetterProbe, Faults, Probe, for_seeds, run};
+pub use greenroom_actor::testkit::{
+    DeadLetterProbe, Faults, Probe, TestActor, allow_panics, expect_panic, for_seeds, reply, run,
+};
 #[cfg(feature = "remote")]
 #[doc(inline)]
 pub use greenroom_actor::testkit::{Link, MemoryNetwork, TestCluster, run_cluster};

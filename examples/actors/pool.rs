@@ -1,10 +1,11 @@
 //! A pool of identical workers behind one reference.
 //!
 //! 1. Routing: four workers receive 40 jobs, one per millisecond, and every fourth job takes 20 ms.
-//!    *Round robin* sends all slow jobs to the same worker, and *least loaded* spreads them. *By
-//!    key* sends all jobs of a customer to one worker, which preserves their order.
-//! 2. Resizing under load: new workers receive jobs immediately, and removed workers finish their
-//!    queued jobs before they stop. A pool that routes by key cannot be resized.
+//!    *Round robin* sends all slow jobs to the same worker. With the default, a *shared queue*, a
+//!    free worker takes the next job. *By key* sends all jobs of a customer to one worker, which
+//!    preserves their order.
+//! 2. Resizing under load: new workers take jobs immediately, and removed workers finish their
+//!    current job before they stop. A pool that routes by key cannot be resized.
 //! 3. Worker failures: only the current job is lost. Its caller gets an error, the other workers
 //!    continue, and the failed worker is restarted, so the pool keeps its size.
 //!
@@ -17,7 +18,7 @@
 //! ```text
 //! 1. routing: 40 jobs for 4 workers, one per millisecond
 //!   round-robin: 217ms; {"worker-0": 10, "worker-1": 10, "worker-2": 10, "worker-3": 10}
-//!   least-loaded: 89ms; {"worker-0": 5, "worker-1": 10, "worker-2": 10, "worker-3": 15}
+//!   shared-queue: 89ms; {"worker-0": 5, "worker-1": 10, "worker-2": 10, "worker-3": 15}
 //!   by-key: 121ms; {"worker-0": 12, "worker-2": 16, "worker-3": 12}
 //!   each customer's jobs went to one worker: true
 //! 2. resizing under load
@@ -110,7 +111,7 @@ async fn routing(system: &System) -> Result<(), Box<dyn Error>> {
     let mut times = Vec::new();
     for (name, routing) in [
         ("round-robin", Routing::round_robin()),
-        ("least-loaded", Routing::least_loaded()),
+        ("shared-queue", Routing::shared_queue()),
         ("by-key", Routing::by_key(|job: &Job| job.customer)),
     ] {
         let pool = system.pool(name, 4, || Worker).routing(routing).await?;
@@ -135,9 +136,9 @@ async fn routing(system: &System) -> Result<(), Box<dyn Error>> {
 
     // Round robin runs all ten 20 ms jobs sequentially on one worker.
     let round_robin = times[0];
-    let least_loaded = times[1];
+    let shared_queue = times[1];
     assert!(round_robin >= Duration::from_millis(200));
-    assert!(least_loaded < round_robin);
+    assert!(shared_queue < round_robin);
 
     Ok(())
 }
@@ -145,10 +146,7 @@ async fn routing(system: &System) -> Result<(), Box<dyn Error>> {
 async fn resizing(system: &System) -> Result<(), Box<dyn Error>> {
     println!("2. resizing under load");
 
-    let pool = system
-        .pool("resizable", 2, || Worker)
-        .routing(Routing::least_loaded())
-        .await?;
+    let pool = system.pool("resizable", 2, || Worker).await?;
 
     for new_size in [6, 1] {
         let old_size = pool.size();

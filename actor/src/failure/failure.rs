@@ -128,6 +128,9 @@ impl Failure {
             },
         };
 
+        #[cfg(feature = "testkit")]
+        crate::process::TestScope::record_panic(&message);
+
         Self(Arc::new(Cause::Panic { message, location }))
     }
 

@@ -85,6 +85,9 @@ pub(crate) fn suppress_panic(f: impl FnOnce()) {
 
 #[cold]
 fn log_and_leak(payload: Box<dyn Any + Send>) {
+    #[cfg(feature = "testkit")]
+    crate::process::TestScope::record_panic(panic_message(&*payload));
+
     // Dropping the payload could panic again, indefinitely, so it is leaked.
     logging::error!(panic = panic_message(&*payload), "a destructor panicked");
     Box::leak(payload);

@@ -24,7 +24,8 @@ pub(super) struct Admission {
     pub(super) waiters: Option<Box<Waiters>>,
 }
 
-/// The senders whose messages a mailbox accepts. It only ever changes toward `Closed`.
+/// The senders whose messages a mailbox accepts. That of an actor only ever changes toward
+/// `Closed`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Gate {
     Open,

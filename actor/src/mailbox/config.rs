@@ -7,6 +7,7 @@ use greenroom_resilience::shed::CodelConfig;
 use greenroom_resilience::{Criticality, logging};
 
 use super::lanes::Lanes;
+use super::pool_role::PoolRole;
 use crate::config_error::ConfigError;
 use crate::erased_key::Key;
 use crate::failure::catch_panic;
@@ -74,6 +75,7 @@ pub struct MailboxConfig<M> {
     key_fn: Option<KeyFn<M>>,
     shed: Option<CodelConfig>,
     batching_disabled: bool,
+    pool_role: Option<PoolRole<M>>,
 }
 
 impl<M> MailboxConfig<M> {
@@ -94,12 +96,18 @@ impl<M> MailboxConfig<M> {
             key_fn: None,
             shed: None,
             batching_disabled: false,
+            pool_role: None,
         }
     }
 
     /// Makes the actor dequeue one message at a time, so that all others still count as queued.
     pub(crate) fn disable_batching(mut self) -> Self {
         self.batching_disabled = true;
+        self
+    }
+
+    pub(crate) fn pool_role(mut self, role: PoolRole<M>) -> Self {
+        self.pool_role = Some(role);
         self
     }
 
@@ -245,6 +253,7 @@ impl<M> MailboxConfig<M> {
             overflow: self.overflow,
             batching_disabled: self.batching_disabled,
             classifier,
+            pool_role: self.pool_role,
         })
     }
 }
@@ -275,6 +284,7 @@ pub(crate) struct MailboxPolicy<M> {
     pub(crate) batching_disabled: bool,
     /// The lane, size, coalescing and shedding settings, or `None` for a plain FIFO mailbox.
     pub(crate) classifier: Option<Box<Classifier<M>>>,
+    pub(crate) pool_role: Option<PoolRole<M>>,
 }
 
 impl<M> Default for MailboxPolicy<M> {
@@ -285,6 +295,7 @@ impl<M> Default for MailboxPolicy<M> {
             overflow: Overflow::default(),
             batching_disabled: false,
             classifier: None,
+            pool_role: None,
         }
     }
 }

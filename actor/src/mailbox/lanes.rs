@@ -165,6 +165,10 @@ impl LaneIndex {
         self.lanes.iter().map(|lane| lane.slots.len()).sum()
     }
 
+    pub(super) fn set_max_bytes(&mut self, max_bytes: usize) {
+        self.max_bytes = max_bytes;
+    }
+
     /// Returns whether the queued bytes plus the estimate for `reserved` slots are below the limit.
     pub(super) fn has_byte_capacity(&self, reserved: usize) -> bool {
         let reserved = reserved as u128 * self.mean_message_size as u128;

@@ -92,6 +92,10 @@ impl<M> OrderedSignals<M> {
         })
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -108,7 +112,7 @@ impl<M> Iterator for OrderedSignals<M> {
 
 /// Returns whether, in every priority lane, the message count in `counts` has reached a signal's
 /// queue position in `positions`.
-fn has_reached(counts: &[u64], positions: &[u64]) -> bool {
+pub(super) fn has_reached(counts: &[u64], positions: &[u64]) -> bool {
     counts
         .iter()
         .zip(positions)

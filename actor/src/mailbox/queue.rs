@@ -6,6 +6,7 @@ use super::admission::Occupancy;
 use super::config::MessageAttrs;
 use super::envelope::Envelope;
 use super::lanes::Lanes;
+use super::ordered_signals::has_reached;
 use super::sender::{Evicted, EvictionReason};
 
 pub(super) enum Queue<M> {
@@ -55,6 +56,15 @@ impl<M> Queue<M> {
         match self {
             Self::Fifo { total_removed, .. } => vec![total_removed + self.len() as u64],
             Self::Lanes(lanes) => lanes.index.total_enqueued(),
+        }
+    }
+
+    /// Returns whether all messages have left that were queued when
+    /// [`total_enqueued`](Self::total_enqueued) returned `positions`.
+    pub(super) fn has_removed(&self, positions: &[u64]) -> bool {
+        match self {
+            Self::Fifo { total_removed, .. } => has_reached(&[*total_removed], positions),
+            Self::Lanes(lanes) => has_reached(&lanes.index.total_removed(), positions),
         }
     }
 

@@ -61,9 +61,23 @@ impl<M> Batch<M> {
         self.messages.get_mut(index)
     }
 
+    /// Frees the allocation of the empty buffer.
+    #[inline]
+    pub(super) fn free_buffer(&mut self) {
+        free_buffer(&mut self.messages);
+    }
+
     /// Removes all messages, ready or not, so that they can be recorded as dead letters.
     pub(crate) fn take_all(&mut self) -> VecDeque<Envelope<M>> {
         self.ready = 0;
         std::mem::take(&mut self.messages)
+    }
+}
+
+/// Frees the allocation of an empty buffer, so that an idle actor holds no queue memory.
+#[inline]
+pub(super) fn free_buffer<M>(buffer: &mut VecDeque<Envelope<M>>) {
+    if buffer.capacity() > 0 {
+        *buffer = VecDeque::new();
     }
 }

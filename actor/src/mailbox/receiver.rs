@@ -1,5 +1,6 @@
 //! The consumer side of the mailbox: receiving, parking, waking and closing.
 
+#[cfg(feature = "remote")]
 use std::collections::VecDeque;
 use std::sync::OnceLock;
 use std::task::{Context, Poll, Waker};
@@ -8,8 +9,9 @@ use super::admission::Gate;
 use super::dequeued_count::DequeuedCount;
 use super::envelope::Envelope;
 use super::ordered_signals::{OrderedSignals, QueuedSignal};
+use super::pool_role::PoolRole;
 use super::queue::Queue;
-use super::receive_buffer::Batch;
+use super::receive_buffer::{Batch, free_buffer};
 use super::state::{Mailbox, State};
 
 /// The maximum number of messages per receive call. It is large enough to amortize the lock and the
@@ -61,6 +63,11 @@ impl<M> Mailbox<M> {
         dequeued: &DequeuedCount,
         cx: &Context<'_>,
     ) -> Option<Envelope<M>> {
+        // A worker must also look at its pool's queue.
+        if self.job_source().is_some() {
+            return None;
+        }
+
         // Register first: a push may need the waker as soon as the lock is released.
         self.register_waker(cx);
         self.lock_to_park().recv_single_and_park(batch, dequeued)
@@ -95,6 +102,10 @@ impl<M> Mailbox<M> {
     /// Parks the consumer until a message or signal is queued. Returns `false`, and closes the
     /// mailbox, if it is empty and no longer open.
     pub(crate) fn poll_has_work(&self, cx: &Context<'_>) -> Poll<bool> {
+        if let Some(jobs) = self.job_source() {
+            return jobs.poll_has_work(self, cx);
+        }
+
         self.register_waker(cx);
         let mut state = self.lock_to_park();
         if !state.is_empty() {
@@ -110,6 +121,19 @@ impl<M> Mailbox<M> {
 
         state.admission.consumer_parked = true;
         Poll::Pending
+    }
+
+    /// Parks the consumer if the mailbox is empty and not closed, and returns whether it did.
+    pub(super) fn park_if_empty(&self, cx: &Context<'_>) -> bool {
+        self.register_waker(cx);
+        let mut state = self.lock_to_park();
+
+        let may_park = state.is_empty() && state.admission.gate != Gate::Closed;
+        if may_park {
+            state.free_buffer();
+            state.admission.consumer_parked = true;
+        }
+        may_park
     }
 
     /// Registers the consumer's waker, so that `wake_consumer` works while it awaits other events.
@@ -142,6 +166,12 @@ impl<M> Mailbox<M> {
 
     /// Rejects all further messages and wakes the waiting senders. Queued messages are kept.
     pub(crate) fn close(&self) {
+        match self.pool_role() {
+            Some(PoolRole::Worker(jobs)) => jobs.leave(),
+            Some(PoolRole::Supervisor(backlog)) => backlog.end(),
+            Some(PoolRole::Queue) | None => {}
+        }
+
         let wakers = self.lock().close();
         wakers.wake();
         self.wake_consumer();
@@ -149,6 +179,12 @@ impl<M> Mailbox<M> {
 
     /// Rejects further messages from outsiders, and wakes the waiting senders and the consumer.
     pub(crate) fn start_draining(&self) {
+        match self.pool_role() {
+            Some(PoolRole::Worker(jobs)) => jobs.retire(),
+            Some(PoolRole::Supervisor(backlog)) => backlog.end(),
+            Some(PoolRole::Queue) | None => {}
+        }
+
         let wakers = self.lock().start_draining();
         wakers.wake();
         self.wake_consumer();
@@ -156,6 +192,14 @@ impl<M> Mailbox<M> {
 
     /// Closes the mailbox if nothing is queued, and returns whether it did. For the consumer.
     pub(crate) fn close_if_empty(&self) -> bool {
+        if let Some(jobs) = self.job_source() {
+            // A worker whose mailbox stays open must stay in its pool too.
+            let has_left = self.is_empty() && jobs.try_leave();
+            if !has_left {
+                return false;
+            }
+        }
+
         let mut state = self.lock();
 
         // This moves the last messages out of the side queue, so it must precede the check.
@@ -169,9 +213,11 @@ impl<M> Mailbox<M> {
         is_empty
     }
 
-    /// Removes the next message from a closed mailbox, to be recorded as a dead letter.
+    /// Removes the next message from a closed mailbox, to be recorded as a dead letter. The last
+    /// worker of a pool also removes the jobs.
     pub(crate) fn drain_one(&self) -> Option<Envelope<M>> {
-        self.lock().queue.pop()
+        let own = self.lock().queue.pop();
+        own.or_else(|| self.job_source()?.drain_one())
     }
 
     /// Releases the messages in the consumer's batch that still count as queued, and returns their
@@ -377,20 +423,17 @@ impl<M> State<M> {
     }
 
     fn park(&mut self, batch: &mut Batch<M>) {
+        self.free_buffer();
+        batch.free_buffer();
+        self.admission.consumer_parked = true;
+    }
+
+    /// Frees the allocation of the empty queue.
+    #[inline]
+    pub(super) fn free_buffer(&mut self) {
         if let Queue::Fifo { messages, .. } = &mut self.queue {
             free_buffer(messages);
         }
-
-        free_buffer(&mut batch.messages);
-        self.admission.consumer_parked = true;
-    }
-}
-
-/// Frees the allocation of an empty buffer, so that an idle actor holds no queue memory.
-#[inline]
-fn free_buffer<M>(buffer: &mut VecDeque<Envelope<M>>) {
-    if buffer.capacity() > 0 {
-        *buffer = VecDeque::new();
     }
 }
 

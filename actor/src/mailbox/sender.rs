@@ -281,6 +281,12 @@ impl<M> Mailbox<M> {
         poll
     }
 
+    /// Reserves a slot even if the mailbox is full, for a sender that has been promised one.
+    pub(crate) fn overbook(&self) -> Reservation {
+        self.lock_for_slot().admission.reserved += 1;
+        Reservation::Granted
+    }
+
     /// Queues a message in the slot held by `reservation`. Falls back to `push` if none is held.
     /// A draining mailbox honors the slots that it has granted.
     #[inline]
@@ -372,18 +378,24 @@ impl<M> Mailbox<M> {
 
     #[inline(never)]
     fn classify(&self, envelope: &Envelope<M>) -> Result<MessageAttrs, RefusalReason> {
-        match self.extension.get() {
-            None | Some(Extension::SideQueue(_)) => Ok(MessageAttrs::default()),
-            Some(Extension::Classifier(classifier)) => {
-                let criticality = match &envelope.attachment {
-                    Some(attachment) => attachment.criticality(),
-                    None => Criticality::default(),
-                };
-                classifier
-                    .classify(&envelope.message, criticality)
-                    .ok_or(RefusalReason::Unprocessable)
-            }
-        }
+        let Some(
+            Extension::Classifier(classifier)
+            | Extension::Pool {
+                classifier: Some(classifier),
+                ..
+            },
+        ) = self.extension.get()
+        else {
+            return Ok(MessageAttrs::default());
+        };
+
+        let criticality = match &envelope.attachment {
+            Some(attachment) => attachment.criticality(),
+            None => Criticality::default(),
+        };
+        classifier
+            .classify(&envelope.message, criticality)
+            .ok_or(RefusalReason::Unprocessable)
     }
 }
 

@@ -10,6 +10,7 @@ use super::admission::{Admission, Gate, IsInsider, Wakers};
 use super::config::{Classifier, MailboxConfig, MailboxPolicy, Overflow};
 use super::dequeued_count::DequeuedCount;
 use super::ordered_signals::OrderedSignals;
+use super::pool_role::PoolRole;
 use super::queue::Queue;
 use super::side_queue::SideQueue;
 use crate::sync::{SpinGuard, SpinLock};
@@ -30,6 +31,10 @@ pub(crate) struct Mailbox<M> {
 pub(super) enum Extension<M> {
     Classifier(Box<Classifier<M>>),
     SideQueue(SideQueue<M>),
+    Pool {
+        role: PoolRole<M>,
+        classifier: Option<Box<Classifier<M>>>,
+    },
 }
 
 /// The reason for which a mailbox is locked.
@@ -102,6 +107,7 @@ impl<M> Mailbox<M> {
             overflow,
             batching_disabled,
             classifier,
+            pool_role,
         } = policy;
 
         let unbounded = capacity.is_none();
@@ -138,11 +144,16 @@ impl<M> Mailbox<M> {
             signals: None,
         };
 
+        let extend = |extension| OnceBox::with_value(Box::new(extension));
+        let extension = match (pool_role, classifier) {
+            (Some(role), classifier) => extend(Extension::Pool { role, classifier }),
+            (None, Some(classifier)) => extend(Extension::Classifier(classifier)),
+            (None, None) => OnceBox::new(),
+        };
+
         Self {
             state: SpinLock::new(state),
-            extension: classifier.map_or_else(OnceBox::new, |classifier| {
-                OnceBox::with_value(Box::new(Extension::Classifier(classifier)))
-            }),
+            extension,
             consumer: OnceLock::new(),
         }
     }
@@ -197,7 +208,7 @@ impl<M> Mailbox<M> {
             return;
         }
 
-        // The extension of a mailbox with lanes is already its classifier.
+        // A mailbox with lanes or in a pool already has another extension.
         let create = || Box::new(Extension::SideQueue(SideQueue::new(state)));
         if let Extension::SideQueue(side_queue) = self.extension.get_or_init(create) {
             side_queue.open(state);
@@ -205,7 +216,21 @@ impl<M> Mailbox<M> {
     }
 
     /// Returns the number of queued messages and the capacity, which is `usize::MAX` if unbounded.
+    ///
+    /// A pool's queue counts for its supervisor, and for each worker that has to finish it.
     pub(crate) fn len_and_capacity(&self) -> (usize, usize) {
+        let (len, capacity) = self.own_len_and_capacity();
+        match self.pool_role() {
+            None | Some(PoolRole::Queue) => (len, capacity),
+            Some(PoolRole::Worker(jobs)) => (len + jobs.owed_jobs(), capacity),
+            Some(PoolRole::Supervisor(backlog)) => {
+                let (jobs, capacity) = backlog.len_and_capacity();
+                (len + jobs, capacity)
+            }
+        }
+    }
+
+    fn own_len_and_capacity(&self) -> (usize, usize) {
         let state = self.lock();
         let capacity = if state.admission.unbounded {
             usize::MAX
@@ -218,6 +243,10 @@ impl<M> Mailbox<M> {
     /// Returns the number of messages ever queued (`None` unless the queue is FIFO), and the number
     /// that have not started yet, including those in `dequeued`.
     pub(crate) fn progress(&self, dequeued: &DequeuedCount) -> (Option<u64>, usize) {
+        let jobs = self
+            .backlog()
+            .map_or(0, |backlog| backlog.len_and_capacity().0);
+
         // Receiving updates both the queue length and `dequeued` under this lock.
         let state = self.lock();
         let len = state.queue.len();
@@ -225,7 +254,7 @@ impl<M> Mailbox<M> {
             Queue::Fifo { total_removed, .. } => Some(total_removed + len as u64),
             Queue::Lanes(_) => None,
         };
-        (total_enqueued, len + dequeued.get())
+        (total_enqueued, jobs + len + dequeued.get())
     }
 
     /// Returns the fraction of the capacity in use, from 0 to 1, by message count or by bytes,
@@ -237,6 +266,10 @@ impl<M> Mailbox<M> {
 
     /// Returns the number of messages that have been shed.
     pub(crate) fn shed_count(&self) -> u64 {
+        if let Some(backlog) = self.backlog() {
+            return backlog.shed_count();
+        }
+
         match &self.lock().queue {
             Queue::Fifo { .. } => 0,
             Queue::Lanes(lanes) => lanes.index.shed_count(),
@@ -250,8 +283,19 @@ impl<M> Mailbox<M> {
 
     /// Returns whether the mailbox is closed and empty.
     pub(crate) fn is_drained(&self) -> bool {
+        if self.job_source().is_some_and(|jobs| jobs.owed_jobs() > 0) {
+            return false;
+        }
+
         let state = self.lock();
         state.admission.gate == Gate::Closed && state.is_empty()
+    }
+
+    /// Returns the number of queued messages and signals, and the senders that can add to them.
+    pub(super) fn items_and_gate(&self) -> (usize, Gate) {
+        let state = self.lock();
+        let signals = state.signals.as_deref().map_or(0, OrderedSignals::len);
+        (state.queue.len() + signals, state.admission.gate)
     }
 
     /// Returns whether neither a message nor a signal is queued.

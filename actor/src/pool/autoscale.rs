@@ -7,8 +7,8 @@ use crate::config_error::ConfigError;
 /// Configuration for resizing a pool automatically, based on mailbox utilization. See
 /// [`SpawnPool::autoscale`](super::SpawnPool::autoscale).
 ///
-/// The pool periodically samples the mean utilization of its workers' mailboxes and compares it
-/// with two watermarks:
+/// The pool periodically samples its [utilization](super::Pool::mailbox_utilization) and compares
+/// it with two watermarks:
 ///
 /// - Above the high watermark, the pool grows by 50%, and by at least one worker. It grows quickly
 ///   because too few workers delay senders immediately.

@@ -2,44 +2,32 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::future::join_all;
 use greenroom_resilience::Pipeline;
 
-use super::routing::{Routing, RoutingKind, Worker, rendezvous};
+use super::shared::Shared;
 use super::spawn::PoolError;
 use super::supervisor::PoolSupervisorMsg;
-use super::worker_availability::WorkerAvailability;
 use crate::refs::{
-    ActorRef, Ask, AskError, Deliver, GuardedRef, Reply, Route, Router, SendError, Target, Tell,
-    TrySendError,
+    ActorRef, Ask, AskError, GuardedRef, Reply, Route, SendError, Target, Tell, TrySendError,
 };
-use crate::sync::Mutex;
 
 /// A handle to a group of identical worker actors. See [`System::pool`](crate::System::pool).
 ///
 /// The handle is cheap to clone, and dropping it does not stop the workers. The call methods that
-/// `#[actor]` generates work on a pool as they do on a reference.
+/// `#[actor]` generates work on a pool as they do on a reference. For code that takes an
+/// [`ActorRef`], use [`actor_ref`](Self::actor_ref).
 ///
-/// A worker is selected when the message is sent, not when the future is created. While a worker
-/// restarts, its messages stay queued. If a worker stops while a sender is waiting for its mailbox,
-/// the message is routed to another worker. A restart of the whole pool keeps the
-/// queued messages too.
+/// By default, the workers take their messages from one queue. Any other
+/// [`Routing`](crate::Routing) selects a worker when the message is sent, not when the future is
+/// created. If that worker stops while the sender is waiting for its mailbox, another is selected.
+/// Queued messages survive the restart of a worker, and that of the whole pool.
 #[doc(alias = "Router", alias = "PoolRouter", alias = "StatelessWorker")]
 pub struct Pool<M> {
     pub(super) shared: Arc<Shared<M>>,
     pub(super) supervisor: ActorRef<PoolSupervisorMsg>,
-}
-
-pub(super) struct Shared<M> {
-    pub(super) routing: Routing<M>,
-    /// The workers. The list is copy-on-write, so senders hold the lock only to clone the `Arc`.
-    pub(super) workers: Mutex<Arc<[Worker<M>]>>,
-    pub(super) availability: Arc<WorkerAvailability<M>>,
-    /// `availability` as a trait object: the target of messages while there is no live worker.
-    pub(super) fallback: Arc<dyn Deliver<M>>,
-    pub(super) next_index: AtomicUsize,
+    pub(super) reference: ActorRef<M>,
 }
 
 /// The result of [`Pool::broadcast`].
@@ -53,102 +41,49 @@ pub struct BroadcastReport {
     pub refused: usize,
 }
 
-impl<M: Send + 'static> Router<M> for Shared<M> {
-    fn select(&self, message: &M) -> Arc<dyn Deliver<M>> {
-        let workers = Arc::clone(&self.workers.lock());
-        if workers.is_empty() {
-            return Arc::clone(&self.fallback);
-        }
-
-        let next = || self.next_index.fetch_add(1, Ordering::Relaxed) % workers.len();
-        let index = match &self.routing.0 {
-            RoutingKind::RoundRobin => next(),
-            RoutingKind::Random => {
-                let random = self.fallback.environment().random();
-                (random % workers.len() as u64) as usize
-            }
-            RoutingKind::LeastLoaded => {
-                let first = next();
-                (first..workers.len())
-                    .chain(0..first)
-                    .min_by_key(|index| workers[*index].actor.inner().load())
-                    .unwrap_or(first)
-            }
-            // A panic in the user's closure propagates to the sender.
-            RoutingKind::ByKey(key_fn) => rendezvous(&workers, &key_fn(message)),
-        };
-
-        // Skip workers that have stopped but are still in the list. A key instead waits until its
-        // worker has terminated, because that may still be handling earlier messages.
-        let candidates = if self.routing.is_by_key() {
-            1
-        } else {
-            workers.len()
-        };
-        let live = workers[index..]
-            .iter()
-            .chain(&workers[..index])
-            .take(candidates)
-            .map(|worker| worker.actor.inner())
-            .find(|target| target.admits_sender());
-        Arc::clone(live.unwrap_or(&self.fallback))
-    }
-
-    fn utilization(&self) -> f64 {
-        self.mean_utilization()
-    }
-
-    fn is_closed(&self) -> bool {
-        self.availability.is_closed()
-    }
-
-    fn fallback(&self) -> &Arc<dyn Deliver<M>> {
-        &self.fallback
-    }
-}
-
-impl<M: Send + 'static> Shared<M> {
-    /// Returns whether every message would find a worker that accepts it.
-    pub(super) fn has_workers(&self) -> bool {
-        let workers = Arc::clone(&self.workers.lock());
-        let is_running = |worker: &Worker<M>| !worker.actor.is_stopped();
-
-        if self.routing.is_by_key() {
-            !workers.is_empty() && workers.iter().all(is_running)
-        } else {
-            workers.iter().any(is_running)
-        }
-    }
-
-    /// Returns the mean utilization of the workers' mailboxes, from 0 to 1.
-    pub(super) fn mean_utilization(&self) -> f64 {
-        let workers = Arc::clone(&self.workers.lock());
-        let total: f64 = workers
-            .iter()
-            .map(|worker| worker.actor.mailbox_utilization())
-            .sum();
-        total / workers.len().max(1) as f64
-    }
-}
-
 impl<M: Send + 'static> Pool<M> {
-    /// Sends `message` to the worker that the routing strategy selects. See [`ActorRef::tell`].
+    /// Returns the pool as an ordinary reference, which can be registered, published, subscribed,
+    /// watched and sent to other nodes. All references to one pool are equal.
+    ///
+    /// Stopping or killing the reference applies to the whole pool, and its watchers are notified
+    /// when the pool terminates.
+    ///
+    /// If the [`Routing`](crate::Routing) selects workers, a sender that reserves capacity before
+    /// it has its message waits until each of them has room. Adapters and other nodes do that, as
+    /// does any sender that has found its worker full.
+    ///
+    /// ```
+    /// # use greenroom::prelude::*;
+    /// # struct Worker;
+    /// # #[actor] impl Worker { #[message] fn double(&mut self, n: u32) -> u32 { 2 * n } }
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let system = System::new("demo");
+    /// let pool = system.pool("workers", 4, || Worker).await?;
+    /// let worker: ActorRef<WorkerMsg> = pool.actor_ref();
+    /// assert_eq!(worker.double(21).await?, 42);
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn actor_ref(&self) -> ActorRef<M> {
+        self.reference.clone()
+    }
+
+    /// Sends `message` to one of the workers. See [`ActorRef::tell`].
     pub fn tell(&self, message: M) -> Tell<'static, M> {
         Tell::new(self.route(), message)
     }
 
-    /// Sends `message` to the worker that the routing strategy selects, without waiting for
-    /// capacity.
+    /// Sends `message` to one of the workers, without waiting for capacity.
     ///
     /// # Errors
     ///
     /// Returns the same errors as [`ActorRef::try_tell`].
     pub fn try_tell(&self, message: M) -> Result<(), TrySendError<M>> {
-        ActorRef::new(self.shared.select(&message)).try_tell(message)
+        self.reference.try_tell(message)
     }
 
-    /// Sends a request to the worker that the routing strategy selects, and waits for the reply.
-    /// See [`ActorRef::ask`].
+    /// Sends a request to one of the workers, and waits for the reply. See [`ActorRef::ask`].
     pub fn ask<R, F>(&self, make_message: F) -> Ask<'static, M, R>
     where
         R: Send + 'static,
@@ -161,11 +96,17 @@ impl<M: Send + 'static> Pool<M> {
     /// routed separately. See [`ActorRef::guarded`].
     #[must_use]
     pub fn guarded(&self, pipeline: &Pipeline) -> GuardedRef<M> {
-        GuardedRef::from_pool(Arc::clone(&self.shared) as _, pipeline)
+        match self.shared.queue {
+            Some(_) => self.reference.guarded(pipeline),
+            None => GuardedRef::from_pool(Arc::clone(&self.shared) as _, pipeline),
+        }
     }
 
     fn route(&self) -> Route<'static, M> {
-        Route::Unresolved(Arc::clone(&self.shared) as _)
+        match self.shared.queue {
+            Some(_) => Route::Resolved(Arc::clone(self.reference.inner())),
+            None => Route::Unresolved(Arc::clone(&self.shared) as _),
+        }
     }
 
     /// Sends a clone of `message` to every worker, waiting concurrently for mailbox capacity for up
@@ -188,17 +129,17 @@ impl<M: Send + 'static> Pool<M> {
         }
     }
 
-    /// Returns the mean utilization of the workers' mailboxes, from 0 to 1. See
-    /// [`ActorRef::mailbox_utilization`].
+    /// Returns the utilization of the pool's queue, or else the mean of its workers' mailboxes,
+    /// from 0 to 1. See [`ActorRef::mailbox_utilization`].
     #[must_use]
     pub fn mailbox_utilization(&self) -> f64 {
-        self.shared.mean_utilization()
+        self.shared.utilization()
     }
 
     /// Changes the number of workers while the pool is running.
     ///
-    /// The most recently started workers are removed first. They still handle their queued
-    /// messages, but the future does not wait for that. An
+    /// The most recently started workers are removed first. They still handle the messages in
+    /// their own mailboxes, but the future does not wait for that. An
     /// [autoscaling](crate::SpawnPool::autoscale) pool continues from the new size.
     ///
     /// # Errors
@@ -243,7 +184,7 @@ impl<M: Send + 'static> Pool<M> {
             .workers
             .lock()
             .iter()
-            .map(|worker| worker.actor.clone())
+            .map(|worker| Arc::clone(&worker.cell).into_ref())
             .collect()
     }
 
@@ -253,8 +194,8 @@ impl<M: Send + 'static> Pool<M> {
         self.shared.workers.lock().len()
     }
 
-    /// Stops the pool permanently. The workers stop concurrently, and each first handles its queued
-    /// messages. Returns immediately.
+    /// Stops the pool permanently. The workers first handle the queued messages, and then stop
+    /// concurrently. Returns immediately.
     pub fn stop(&self) {
         self.supervisor.stop();
     }
@@ -301,7 +242,14 @@ impl<M> Clone for Pool<M> {
         Self {
             shared: Arc::clone(&self.shared),
             supervisor: self.supervisor.clone(),
+            reference: self.reference.clone(),
         }
+    }
+}
+
+impl<M> From<Pool<M>> for ActorRef<M> {
+    fn from(pool: Pool<M>) -> Self {
+        pool.reference
     }
 }
 

@@ -2,7 +2,11 @@
 
 mod autoscale;
 mod handle;
+mod queue_intake;
+mod reference;
+mod routed_intake;
 mod routing;
+mod shared;
 mod spawn;
 mod supervisor;
 mod worker_availability;

@@ -6,18 +6,20 @@ use std::sync::Arc;
 
 use crate::config_error::ConfigError;
 use crate::erased_key::Key;
-use crate::refs::ActorRef;
+use crate::tree::ActorCell;
 
 type KeyFn<M> = Arc<dyn Fn(&M) -> Key + Send + Sync>;
 
-/// The strategy by which a pool selects a worker for each message.
+/// The strategy by which a pool gives each message to a worker.
 ///
-/// A message waits for the selected worker even if another worker has capacity. This preserves the
-/// order of the messages to each worker.
+/// The default is one [queue for all workers](Self::shared_queue). The other strategies select a
+/// worker when the message is sent. It then waits for that worker even if another is free, which
+/// preserves the order of the messages to each worker.
 #[doc(alias = "RoutingLogic")]
 pub struct Routing<M>(pub(super) RoutingKind<M>);
 
 pub(super) enum RoutingKind<M> {
+    SharedQueue,
     RoundRobin,
     Random,
     LeastLoaded,
@@ -25,8 +27,21 @@ pub(super) enum RoutingKind<M> {
 }
 
 impl<M> Routing<M> {
-    /// Selects the workers in turn. This is the default: it is the cheapest strategy, and balances
-    /// the load well if messages have similar costs.
+    /// Keeps the messages in one queue, from which each worker takes the next when it is free. This
+    /// is the default: no message waits for a slow or failed worker while another is idle.
+    ///
+    /// The messages start in the order of the queue. What is sent to a worker itself, such as a
+    /// [broadcast](crate::Pool::broadcast), is handled after the earlier ones have started.
+    ///
+    /// A worker with [stashed](crate::Context::stash) messages is not free. It takes more only if
+    /// all workers have a stash, and it awaits no [task](crate::Context::pipe_to_self).
+    #[must_use]
+    #[doc(alias = "BalancingPool", alias = "work_stealing")]
+    pub fn shared_queue() -> Self {
+        Self(RoutingKind::SharedQueue)
+    }
+
+    /// Selects the workers in turn, so that each gets the same number of messages.
     #[must_use]
     pub fn round_robin() -> Self {
         Self(RoutingKind::RoundRobin)
@@ -39,10 +54,10 @@ impl<M> Routing<M> {
     }
 
     /// Selects the worker with the fewest messages, including the one it is handling. Ties are
-    /// broken round-robin. Use this if the cost of messages varies widely.
+    /// broken round-robin.
     ///
     /// This disables batching in the workers' mailboxes, so that the router sees every waiting
-    /// message. It costs one lock acquisition per message, which is negligible for such workloads.
+    /// message. It costs one lock acquisition per message.
     #[must_use]
     pub fn least_loaded() -> Self {
         Self(RoutingKind::LeastLoaded)
@@ -100,13 +115,14 @@ impl<M> Routing<M> {
 
 impl<M> Default for Routing<M> {
     fn default() -> Self {
-        Self::round_robin()
+        Self::shared_queue()
     }
 }
 
 impl<M> Clone for Routing<M> {
     fn clone(&self) -> Self {
         Self(match &self.0 {
+            RoutingKind::SharedQueue => RoutingKind::SharedQueue,
             RoutingKind::RoundRobin => RoutingKind::RoundRobin,
             RoutingKind::Random => RoutingKind::Random,
             RoutingKind::LeastLoaded => RoutingKind::LeastLoaded,
@@ -118,6 +134,7 @@ impl<M> Clone for Routing<M> {
 impl<M> fmt::Debug for Routing<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.0 {
+            RoutingKind::SharedQueue => "Routing::shared_queue",
             RoutingKind::RoundRobin => "Routing::round_robin",
             RoutingKind::Random => "Routing::random",
             RoutingKind::LeastLoaded => "Routing::least_loaded",
@@ -129,7 +146,7 @@ impl<M> fmt::Debug for Routing<M> {
 /// A worker and its id for rendezvous hashing.
 pub(super) struct Worker<M> {
     pub(super) id: u64,
-    pub(super) actor: ActorRef<M>,
+    pub(super) cell: Arc<ActorCell<M>>,
 }
 
 /// Returns the index of the worker with the highest hash of `key` and worker id.

@@ -9,15 +9,17 @@ use std::sync::{Arc, Weak};
 use thiserror::Error;
 
 use super::autoscale::Autoscale;
-use super::handle::{Pool, Shared};
+use super::handle::Pool;
+use super::reference::PoolRef;
 use super::routing::{Routing, RoutingKind};
+use super::shared::Shared;
 use super::supervisor::PoolSupervisor;
 use super::worker_availability::WorkerAvailability;
 use crate::behavior::{Actor, BlockingActor, Context};
 use crate::config_error::ConfigError;
-use crate::failure::Failure;
-use crate::mailbox::MailboxConfig;
-use crate::refs::{AnyActor, AskError, DeadRef, Watcher, WatcherId};
+use crate::failure::{Failure, catch_panic};
+use crate::mailbox::{MailboxConfig, PoolRole, SharedQueue};
+use crate::refs::{ActorRef, AnyActor, AskError, DeadRef, Watcher, WatcherId};
 use crate::runtime::{Instance, SpawnError, spawn_child};
 use crate::supervision::{RestartType, Strategy};
 use crate::sync::Mutex;
@@ -60,6 +62,22 @@ pub(super) struct PoolSpec<A: Actor> {
     pub(super) restart: RestartType,
     pub(super) autoscale: Option<Autoscale>,
     pub(super) has_dedicated_threads: bool,
+}
+
+impl<A: Actor> PoolSpec<A> {
+    /// Applies the user's mailbox settings.
+    pub(super) fn configure(&self, mailbox: MailboxConfig<A::Msg>) -> MailboxConfig<A::Msg> {
+        match &self.mailbox {
+            Some(configure) => configure(mailbox),
+            None => mailbox,
+        }
+    }
+
+    fn new_queue(&self) -> Result<Arc<SharedQueue<A::Msg>>, SpawnError> {
+        let config = catch_panic(|| self.configure(MailboxConfig::new()));
+        let policy = config.map_err(SpawnError::Failed)?.build()?;
+        Ok(Arc::new(SharedQueue::new(policy)))
+    }
 }
 
 /// A builder for a pool. Await it to spawn the pool.
@@ -110,7 +128,8 @@ pub(crate) fn spawn_child_pool<'a, A: Actor>(
 }
 
 impl<'a, A: Actor> SpawnPool<'a, A> {
-    /// Sets the routing strategy. Default: round-robin.
+    /// Sets the routing strategy. Default: [`Routing::shared_queue`], so that a slow worker delays
+    /// only its own message.
     pub fn routing(mut self, routing: Routing<A::Msg>) -> Self {
         self.routing = routing;
         self
@@ -118,6 +137,9 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
 
     /// Configures each worker's mailbox. Default: a capacity of 1,024 messages, and senders wait
     /// when it is full.
+    ///
+    /// The settings also apply to a [shared queue](Routing::shared_queue), whose limits are those
+    /// of one mailbox times the number of workers.
     pub fn mailbox<F>(mut self, configure: F) -> Self
     where
         F: Fn(MailboxConfig<A::Msg>) -> MailboxConfig<A::Msg> + Send + Sync + 'static,
@@ -148,8 +170,8 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
         self
     }
 
-    /// Resizes the pool automatically, based on the workers' mailbox utilization. Default: a fixed
-    /// size.
+    /// Resizes the pool automatically, based on its [utilization](Pool::mailbox_utilization).
+    /// Default: a fixed size.
     ///
     /// A removed worker still handles its queued messages. If a new worker fails to start, the pool
     /// keeps its size until the next sample. A pool that routes [by key](Routing::by_key) cannot be
@@ -177,17 +199,10 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
             self.routing.check_resizable("autoscale")?;
         }
 
-        // The router must see every waiting message, so none may be hidden in a worker's batch.
-        if matches!(self.routing.0, RoutingKind::LeastLoaded) {
-            let configure = self.spec.mailbox.take();
-            self.spec.mailbox = Some(Box::new(move |mailbox| {
-                let mailbox = match &configure {
-                    Some(configure) => configure(mailbox),
-                    None => mailbox,
-                };
-                mailbox.disable_batching()
-            }));
-        }
+        let queue = match self.routing.0 {
+            RoutingKind::SharedQueue => Some(self.spec.new_queue()?),
+            _ => None,
+        };
 
         let environment = Arc::clone(&self.parent.header().environment);
         let path = self.parent.header().path().child(&self.name);
@@ -198,6 +213,7 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
             let availability = Arc::new(WorkerAvailability::new(dead_ref, Weak::clone(shared)));
             Shared {
                 routing: self.routing,
+                queue: queue.clone(),
                 workers: Mutex::new(Arc::from(Vec::new())),
                 fallback: Arc::clone(&availability) as _,
                 availability,
@@ -208,15 +224,24 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
         let spec = Arc::new(self.spec);
         let factory_shared = Arc::clone(&shared);
         let factory = move || PoolSupervisor::new(Arc::clone(&spec), Arc::clone(&factory_shared));
-        let supervisor = spawn_child(self.parent, self.parent_strategy, self.name, factory).await?;
+        let mut spawn = spawn_child(self.parent, self.parent_strategy, self.name, factory);
+        if let Some(queue) = queue {
+            spawn = spawn.mailbox(|mailbox| mailbox.pool_role(PoolRole::Supervisor(queue)));
+        }
+        let supervisor = spawn.start_and_wait().await?;
 
         let availability = Arc::clone(&shared.availability);
-        supervisor.inner().watch(Watcher {
+        supervisor.watch(Watcher {
             id: watcher_id,
             callback: Box::new(move |_| availability.close()),
         });
 
-        Ok(Pool { shared, supervisor })
+        let reference = PoolRef::new(Arc::clone(&shared), supervisor.to_any_cell(), A::describe);
+        Ok(Pool {
+            shared,
+            supervisor: supervisor.into_ref(),
+            reference: ActorRef::new(Arc::new(reference)),
+        })
     }
 }
 

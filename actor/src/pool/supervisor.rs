@@ -6,12 +6,12 @@ use std::sync::atomic::Ordering;
 use greenroom_resilience::logging;
 
 use super::autoscale::Autoscaler;
-use super::handle::Shared;
 use super::routing::Worker;
+use super::shared::Shared;
 use super::spawn::{PoolError, PoolSpec};
 use crate::behavior::{Actor, Context};
 use crate::failure::{ActorResult, Failure};
-use crate::refs::Reply;
+use crate::refs::{AnyActor, Reply};
 use crate::runtime::{InstanceFn, SpawnError, spawn_child};
 use crate::signal::Signal;
 use crate::tree::restart_halted_children;
@@ -63,23 +63,21 @@ impl<A: Actor> PoolSupervisor<A> {
             let id = self.spec.next_worker_id.load(Ordering::Relaxed);
             let spec = Arc::clone(&self.spec);
             let mailbox_spec = Arc::clone(&self.spec);
+            let shared = Arc::clone(&self.shared);
 
             let parent = ctx.cell.to_any_cell();
             let name = format!("{NAME_PREFIX}{id}");
             let factory = InstanceFn(move || (spec.factory)());
             let mut spawn = spawn_child::<A, _>(parent, Self::supervision, name, factory)
                 .restart(self.spec.restart)
-                .mailbox(move |mailbox| match &mailbox_spec.mailbox {
-                    Some(configure) => configure(mailbox),
-                    None => mailbox,
-                });
+                .mailbox(move |mailbox| shared.connect(mailbox_spec.configure(mailbox)));
             if self.spec.has_dedicated_threads {
                 spawn = spawn.on_dedicated_thread();
             }
 
-            let actor = spawn.await?;
+            let cell = spawn.start_and_wait().await?;
             self.spec.next_worker_id.store(id + 1, Ordering::Relaxed);
-            started.push(Worker { id, actor });
+            started.push(Worker { id, cell });
 
             // Publish the first worker immediately, then only when the list would more than double.
             // Each update copies the list, so one update per worker would take quadratic time.
@@ -96,7 +94,7 @@ impl<A: Actor> PoolSupervisor<A> {
     fn shrink_to(&mut self, size: usize) {
         let removed = self.update_workers(|workers| workers.split_off(size));
         for worker in removed {
-            worker.actor.stop();
+            worker.cell.stop();
         }
     }
 
@@ -136,7 +134,7 @@ impl<A: Actor> PoolSupervisor<A> {
     async fn autoscale(&mut self, ctx: &mut Context<Self>) {
         let current = self.shared.workers.lock().len();
         let desired = match &mut self.autoscaler {
-            Some(autoscaler) => autoscaler.next_size(current, self.shared.mean_utilization()),
+            Some(autoscaler) => autoscaler.next_size(current, self.shared.utilization()),
             None => current,
         };
 
@@ -154,7 +152,7 @@ impl<A: Actor> PoolSupervisor<A> {
     fn holds_keys(&self, worker: &Worker<A::Msg>, ctx: &Context<Self>) -> bool {
         let name = format!("{NAME_PREFIX}{}", worker.id);
         let header = &ctx.cell.header;
-        let is_child = header.with_children(|children| children.contains(&name, worker.actor.id()));
+        let is_child = header.with_children(|children| children.contains(&name, worker.cell.id()));
 
         self.shared.routing.is_by_key() && is_child == Some(true)
     }
@@ -165,7 +163,7 @@ impl<A: Actor> PoolSupervisor<A> {
         let current = Arc::clone(&self.shared.workers.lock());
         let copy = |worker: &Worker<A::Msg>| Worker {
             id: worker.id,
-            actor: worker.actor.clone(),
+            cell: Arc::clone(&worker.cell),
         };
         let mut workers = current.iter().map(copy).collect();
         let result = update(&mut workers);
@@ -188,7 +186,7 @@ impl<A: Actor> Actor for PoolSupervisor<A> {
         // After a restart, the workers are still there with their mailboxes.
         restart_halted_children(&*ctx.cell);
         let kept = self.update_workers(|workers| {
-            workers.retain(|worker| !worker.actor.is_stopped() || self.holds_keys(worker, ctx));
+            workers.retain(|worker| !worker.cell.is_stopped() || self.holds_keys(worker, ctx));
             workers.len()
         });
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
-use super::handle::Shared;
+use super::shared::Shared;
 use crate::id::ActorId;
 use crate::mailbox::{Envelope, RefusalReason, Refused, Reservation};
 use crate::refs::{AnyActor, DeadRef, Deliver, Forwarder, Undelivered};

@@ -1,7 +1,11 @@
 //! [`TaskSpawner`], which spawns a system's tasks so that tests can treat them as one process.
 
+#[cfg(feature = "testkit")]
+pub(crate) mod lockstep;
 #[cfg(all(feature = "testkit", feature = "remote"))]
 mod simulated;
+#[cfg(feature = "testkit")]
+mod test_scope;
 
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
@@ -9,6 +13,8 @@ use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
 #[cfg(all(feature = "testkit", feature = "remote"))]
 pub(crate) use simulated::SimProcess;
+#[cfg(feature = "testkit")]
+pub(crate) use test_scope::{Panics, TestScope};
 
 /// The spawner for all tasks of a system. The test kit uses it to pause or kill a node's tasks.
 ///

@@ -28,7 +28,7 @@ const ROUND: Duration = Duration::from_millis(15);
 /// Starts a check if `wait`, which has just joined the graph, closes a cycle.
 pub(super) fn check(wait: &Arc<WaitTarget>) {
     // The common case, which needs no allocation.
-    if wait.actor.wait_targets().is_empty() {
+    if wait.blocker().wait_targets().is_empty() {
         return;
     }
 
@@ -98,7 +98,7 @@ impl TimerCallback for Round {
 /// Refuses the first ask of `cycle` that is still queued, and returns whether there is one.
 fn refuse_one(cycle: &[&WaitTarget]) -> bool {
     // Each ask was sent by the target of the one before it.
-    let mut callers: Vec<_> = cycle.iter().map(|wait| wait.actor.path()).collect();
+    let mut callers: Vec<_> = cycle.iter().map(|wait| wait.blocker().path()).collect();
     callers.rotate_right(1);
 
     for ask in cycle.iter().filter_map(|wait| wait.ask.as_ref()) {
@@ -136,7 +136,7 @@ impl Search {
 
         // Asks can cross systems, and ids are unique only within one.
         let target_of =
-            |wait: &WaitTarget| WatcherId::new(wait.actor.environment(), wait.actor.owner_id());
+            |wait: &WaitTarget| WatcherId::new(wait.actor.environment(), wait.blocker().owner_id());
 
         let mut steps = vec![Step {
             wait: Arc::clone(start),
@@ -155,7 +155,7 @@ impl Search {
                 continue;
             }
 
-            for wait in wait.actor.wait_targets() {
+            for wait in wait.blocker().wait_targets() {
                 if Arc::ptr_eq(&wait, start) {
                     last = Some(index);
                 } else if !visited.contains(&target_of(&wait)) && counts(&wait) {

@@ -11,6 +11,8 @@ use tokio::runtime::Handle;
 use super::ask::Ask;
 use super::error::{AskError, SendError};
 use super::tell::Tell;
+#[cfg(feature = "testkit")]
+use crate::process::lockstep::Follower;
 use crate::time::{TimerDriver, park_until};
 
 impl<M: Send + 'static> Tell<'_, M> {
@@ -31,6 +33,12 @@ impl<M: Send + 'static> Tell<'_, M> {
     ///
     /// Panics if called from async code, because blocking a runtime worker could deadlock.
     pub fn blocking(mut self) -> Result<(), SendError<M>> {
+        #[cfg(feature = "testkit")]
+        if Follower::is_current() {
+            let result = Follower::block_on(&mut self);
+            return result.unwrap_or_else(|| Err(self.fail(SendError::Stopped)));
+        }
+
         let environment = Arc::clone(self.environment());
         let Some(runtime) = environment.runtime() else {
             return Err(self.fail(SendError::Stopped));
@@ -66,6 +74,11 @@ impl<M: Send + 'static, R: Send + 'static> Ask<'_, M, R> {
     /// }
     /// ```
     pub fn blocking(self) -> Result<R, AskError> {
+        #[cfg(feature = "testkit")]
+        if Follower::is_current() {
+            return Follower::block_on(self).unwrap_or(Err(AskError::Killed));
+        }
+
         let environment = Arc::clone(self.environment());
         let Some(runtime) = environment.runtime() else {
             return Err(AskError::Stopped);

@@ -106,6 +106,11 @@ pub(crate) trait AnyActor: Send + Sync {
         Vec::new()
     }
 
+    /// Returns the worker on which the ask at `address` depends, if this is a pool.
+    fn worker_of(&self, _address: usize) -> Option<Arc<dyn AnyActor>> {
+        None
+    }
+
     /// Removes the wait target whose `Arc` points to `address`.
     fn remove_wait_target(&self, _address: usize) {}
 }
@@ -196,6 +201,10 @@ impl<T: Forwarder> AnyActor for T {
 
     fn wait_targets(&self) -> Vec<Arc<WaitTarget>> {
         self.target().wait_targets()
+    }
+
+    fn worker_of(&self, address: usize) -> Option<Arc<dyn AnyActor>> {
+        self.target().worker_of(address)
     }
 
     fn remove_wait_target(&self, address: usize) {

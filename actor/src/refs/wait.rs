@@ -17,6 +17,13 @@ pub(crate) struct WaitTarget {
 }
 
 impl WaitTarget {
+    /// Returns the actor that has to get on for this wait to end. For a pool, that is a worker.
+    pub(super) fn blocker(&self) -> Arc<dyn AnyActor> {
+        let address = self.ask.as_ref().map(|ask| Arc::as_ptr(ask).addr());
+        let worker = address.and_then(|address| self.actor.worker_of(address));
+        worker.unwrap_or_else(|| Arc::clone(&self.actor))
+    }
+
     pub(super) fn polls(&self) -> u32 {
         self.polls.load(Ordering::Relaxed)
     }

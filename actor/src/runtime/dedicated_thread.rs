@@ -6,6 +6,8 @@
 //!
 //! Only that thread may create, use and drop the actor's instances, because their state need not be
 //! `Send`. See [`BlockingActor`](crate::BlockingActor).
+//!
+//! In the test kit, the thread takes turns with the runtime instead of running beside it.
 
 use std::future::Future;
 use std::io;
@@ -19,6 +21,8 @@ use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
+#[cfg(feature = "testkit")]
+use crate::process::{TestScope, lockstep};
 use crate::tree::AnyCell;
 
 /// Runs `task` on a new thread that is named after the actor in `cell`.
@@ -27,6 +31,13 @@ pub(super) fn run_on_thread(
     cell: Arc<dyn AnyCell>,
     task: BoxFuture<'static, ()>,
 ) -> io::Result<()> {
+    #[cfg(feature = "testkit")]
+    if let Some(scope) = TestScope::current()
+        && runtime.runtime_flavor() == tokio::runtime::RuntimeFlavor::CurrentThread
+    {
+        return run_in_lockstep(runtime, &*cell, task, scope);
+    }
+
     let name = cell.header().name.to_string();
     let (exit_tx, exit_rx) = oneshot::channel::<()>();
     let handle = runtime.clone();
@@ -43,6 +54,29 @@ pub(super) fn run_on_thread(
         guard.disarm();
     });
 
+    Ok(())
+}
+
+/// Runs `task` on a new thread that takes turns with the runtime of a test. The turns come from a
+/// task of the system, so the actor is paused and killed with its simulated node.
+#[cfg(feature = "testkit")]
+fn run_in_lockstep(
+    runtime: &Handle,
+    cell: &dyn AnyCell,
+    task: BoxFuture<'static, ()>,
+    scope: TestScope,
+) -> io::Result<()> {
+    let header = cell.header();
+    let (proxy, follower) = lockstep::pair(header.path().to_string());
+
+    let handle = runtime.clone();
+    let builder = thread::Builder::new().name(header.name.to_string());
+    builder.spawn(move || {
+        let _entered = handle.enter();
+        scope.enter(|| follower.run(task));
+    })?;
+
+    header.environment.spawner.spawn(runtime, Box::pin(proxy));
     Ok(())
 }
 

@@ -10,6 +10,7 @@ use tokio::task::coop;
 use tracing::Span;
 
 use super::interrupt::{Interrupt, interruptible};
+use super::pool_worker::poll_pool_worker;
 use super::task::{ActorTask, Lifecycle, TaskCore};
 use crate::behavior::{self, Actor, Passivation, SelfStop};
 use crate::dead_letters::DeadLetterReason;
@@ -233,6 +234,7 @@ impl<A: Actor> ActorTask<A> {
     fn next_from_other_sources(&mut self, cx: &mut Context<'_>) -> Option<Envelope<A::Msg>> {
         let ctx = &mut self.typed.ctx;
         let envelope = ctx.next_tick().or_else(|| ctx.next_item(cx))?;
+        ctx.cell.mailbox.stop_waiting_for_jobs();
         self.start_sampling();
         Some(envelope)
     }
@@ -267,7 +269,13 @@ impl<A: Actor> ActorTask<A> {
 
         let mailbox = &self.typed.ctx.cell.mailbox;
         let dequeued = &self.typed.ctx.cell.header.stats.dequeued;
-        let received = if self.core.current.time_slice.is_busy() {
+        let received = if mailbox.job_source().is_some() {
+            let is_busy = self.core.current.time_slice.is_busy();
+            match poll_pool_worker(&mut self.typed.ctx, is_busy, cx) {
+                Poll::Ready(received) => received,
+                Poll::Pending => return self.poll_empty(cx),
+            }
+        } else if self.core.current.time_slice.is_busy() {
             // A busy actor does not park on an empty mailbox, but yields and checks it again.
             mailbox.try_recv(&mut self.typed.ctx.batch, dequeued)
         } else {
@@ -380,6 +388,8 @@ impl<'a> Lifecycle<'a> {
 
     /// Handles a loop event: yielding, control flags, a signal, or the exit of the instance.
     async fn process_event(&mut self, event: LoopEvent) -> Result<(), Exit> {
+        self.core.cell.stop_waiting_for_jobs();
+
         let signal = match event {
             LoopEvent::Yield => {
                 self.yield_time_slice().await;

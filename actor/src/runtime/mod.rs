@@ -8,13 +8,18 @@ mod erased_actor;
 mod factory;
 mod interrupt;
 mod message_loop;
+mod pool_worker;
 #[cfg(test)]
 mod size_tests;
 mod spawn;
 mod stop;
 mod task;
+#[cfg(feature = "testkit")]
+mod unsupervised;
 
 pub use factory::{AsyncFactory, Factory, ReusableFactory, ValueFactory};
 pub(crate) use factory::{Instance, InstanceFn};
 pub(crate) use spawn::{CELL_REFS_HELD_BY_TASK, create_root, spawn_child, spawn_value_child};
 pub use spawn::{Spawn, SpawnError};
+#[cfg(feature = "testkit")]
+pub(crate) use unsupervised::Unsupervised;

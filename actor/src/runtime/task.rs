@@ -331,6 +331,7 @@ impl<'a> Lifecycle<'a> {
     /// Handles the exit of an instance. Breaks once the actor has terminated.
     fn handle_exit(mut self, exit: Exit) -> BoxFuture<'a, ControlFlow<()>> {
         Box::pin(async move {
+            self.core.cell.stop_waiting_for_jobs();
             self.record_hooks_skipped_by(&exit);
             self.fail_current_message(&exit);
             self.set_state(ActorState::Restarting);

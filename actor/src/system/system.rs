@@ -267,7 +267,7 @@ impl System {
     /// While a hook blocks, stop requests, kills and child events are delayed until its next await
     /// point. When the runtime is dropped, the actor is killed like any other, and a blocked thread
     /// exits once its hook returns. A paused tokio clock does not wait for threads, so test
-    /// blocking actors in real time.
+    /// blocking actors in real time or in the test kit, whose clock does.
     ///
     /// # Errors
     ///
@@ -321,7 +321,7 @@ impl System {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let system = System::new("demo");
-    /// let pool = system.pool("workers", 4, || Worker).routing(Routing::least_loaded()).await?;
+    /// let pool = system.pool("workers", 4, || Worker).await?;
     /// assert_eq!(pool.double(21).await?, 42);
     /// # Ok(()) }
     /// ```

@@ -1,5 +1,5 @@
-//! Test utilities (feature `testkit`): virtual time, probes, dead letter assertions, fault
-//! injection, and a simulated cluster on one thread.
+//! Test utilities (feature `testkit`): virtual time, unit tests of handlers, probes, dead letter
+//! assertions, fault injection, and a simulated cluster on one thread.
 //!
 //! ```
 //! use std::time::Duration;
@@ -26,8 +26,10 @@
 mod cluster;
 mod dead_letter_probe;
 mod faults;
+mod panics;
 mod probe;
 mod run;
+mod test_actor;
 
 #[cfg(feature = "remote")]
 pub use crate::remote::MemoryNetwork;
@@ -40,5 +42,7 @@ pub use faults::Faults;
 pub use greenroom_sim::Link;
 #[doc(inline)]
 pub use greenroom_sim::for_seeds;
+pub use panics::{allow_panics, expect_panic};
 pub use probe::Probe;
 pub use run::run;
+pub use test_actor::{TestActor, reply};

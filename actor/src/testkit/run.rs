@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::Instant;
 
+use super::panics::checking_panics;
 use crate::system::System;
 
 /// The time from the Unix epoch to the start of every test: 2030-01-01T00:00:00Z.
@@ -15,12 +16,16 @@ const WALL_CLOCK_START: Duration = Duration::from_secs(1_893_456_000);
 /// are idle. All randomness derives from `seed`, so the same seed produces the same run. The
 /// [wall clock](System::wall_time) starts at 2030-01-01T00:00:00Z and follows the paused clock.
 ///
+/// [Blocking actors](System::spawn_blocking_actor) take turns with that thread, and their work
+/// takes no virtual time.
+///
 /// The system is shut down after the test.
 ///
 /// # Panics
 ///
 /// Panics if the test panics or the shutdown fails, for example because of a fatal error, or
-/// because an actor did not finish its work.
+/// because an actor did not finish its work. Also panics if an actor has panicked, even if it was
+/// restarted, unless the test has called [`expect_panic`](super::expect_panic).
 pub fn run<T>(seed: u64, test: impl AsyncFnOnce(System) -> T) -> T {
     in_virtual_time(seed, async {
         let mut bytes = [0; 32];
@@ -47,7 +52,8 @@ pub(super) fn wall_time(started_at: Instant) -> SystemTime {
     UNIX_EPOCH + WALL_CLOCK_START + started_at.elapsed()
 }
 
-/// Runs `future` on a current-thread runtime with a paused, auto-advancing clock.
+/// Runs `future` on a current-thread runtime with a paused, auto-advancing clock, and checks the
+/// panics of its actors.
 pub(super) fn in_virtual_time<T>(seed: u64, future: impl Future<Output = T>) -> T {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder.enable_time().start_paused(true);
@@ -58,8 +64,10 @@ pub(super) fn in_virtual_time<T>(seed: u64, future: impl Future<Output = T>) -> 
     #[cfg(not(tokio_unstable))]
     let _ = seed;
 
-    builder
-        .build()
-        .expect("building a current-thread runtime without I/O cannot fail")
-        .block_on(future)
+    checking_panics(seed, || {
+        builder
+            .build()
+            .expect("building a current-thread runtime without I/O cannot fail")
+            .block_on(future)
+    })
 }

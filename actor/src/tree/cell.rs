@@ -50,6 +50,9 @@ pub(crate) trait AnyCell: AnyActor + Monitored {
     /// Wakes the actor's task, so that it checks its control flags.
     fn wake(&self);
 
+    /// Tells the pool, if the actor is a worker, that it is not free for a job.
+    fn stop_waiting_for_jobs(&self);
+
     /// Makes the mailbox reject all further messages.
     fn close_mailbox(&self);
 
@@ -435,6 +438,10 @@ impl<M: Send + 'static> AnyCell for ActorCell<M> {
 
     fn wake(&self) {
         self.mailbox.wake_consumer();
+    }
+
+    fn stop_waiting_for_jobs(&self) {
+        self.mailbox.stop_waiting_for_jobs();
     }
 
     fn close_mailbox(&self) {

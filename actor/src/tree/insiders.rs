@@ -24,7 +24,7 @@ use crate::time::{TimerCallback, instant_after};
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Returns whether the current sender is an insider of `recipient`. Takes no lock.
-pub(super) fn is_insider(recipient: &CellHeader) -> bool {
+pub(crate) fn is_insider(recipient: &CellHeader) -> bool {
     let Some(sender) = current_actor::sender() else {
         return false;
     };

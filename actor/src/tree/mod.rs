@@ -26,7 +26,7 @@ pub(crate) use children::Children;
 pub(crate) use children_stop::start_stopping_children;
 pub(crate) use command::{ChildEventKind, Command, ControlEvent, wait_for_command};
 pub(crate) use group_restart::group_restart_terminates;
-pub(crate) use insiders::awaits_ancestor;
+pub(crate) use insiders::{awaits_ancestor, is_insider};
 pub(crate) use settle::awaits_descendants;
 pub use stats::ActorState;
 pub(crate) use stats::Sampler;

@@ -25,6 +25,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     });
 
     for (name, routing) in [
+        ("shared_queue", Routing::shared_queue()),
         ("round_robin", Routing::round_robin()),
         ("random", Routing::random()),
         ("least_loaded", Routing::least_loaded()),

@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{LocalBoxFuture, select};
 use greenroom::codec::reflection::MessageType;
-use greenroom::testkit::{TestCluster, for_seeds, run_cluster};
+use greenroom::testkit::{TestCluster, allow_panics, for_seeds, run_cluster};
 use greenroom_sim::{ScheduledFault, observe_panics, shrink, without_panic_output};
 
 use super::fault::ClusterFault;
@@ -33,7 +33,7 @@ The usual causes, and what to use instead:
   a random number or UUID, or an unseeded `Pipeline`: a seed from `System::random`
   iterating over a `HashMap` or a `HashSet`: a `BTreeMap` or a `BTreeSet`
   `tokio::select!` or a `watch` channel: `biased;`, or RUSTFLAGS=\"--cfg tokio_unstable\"
-  a thread, a file or a socket, or state that outlasts a run: an `ExternalService`";
+  a thread of your own, a file or a socket, or state that outlasts a run: an `ExternalService`";
 
 type Test<'a> = dyn Fn(Rc<Run>) -> LocalBoxFuture<'a, ()> + 'a;
 
@@ -310,6 +310,10 @@ impl Runner {
         let events = OnceCell::new();
         let monitor = Arc::<Monitor>::default();
         let run = async |world: &TestCluster| {
+            if self.allows_panics {
+                allow_panics();
+            }
+
             world.set_time_limit(self.time_limit);
             let trace = Trace::start();
             let deployment = self.deployment.clone();

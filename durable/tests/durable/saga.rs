@@ -408,6 +408,8 @@ fn sagas_that_wait_or_retry_do_not_stop_the_pruning_of_idempotency_tables() {
 #[test]
 fn panicking_step_is_compensated_and_stuck_saga_waits_for_resume() {
     testkit::run(1, async |system| {
+        testkit::expect_panic("deliberate panic in the flight step");
+
         let is_repaired = Arc::new(Mutex::new(false));
         let repaired = Arc::clone(&is_repaired);
         let compensate = move |_: StepContext<u8>| {

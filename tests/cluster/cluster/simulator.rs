@@ -563,6 +563,39 @@ fn caught_panic_fails_the_run_unless_it_is_allowed() {
     bare(1).allow_panics().run(0..1, test);
 }
 
+struct Solver;
+
+#[actor]
+impl Solver {
+    #[message]
+    fn solve(&self, job: u32) -> u32 {
+        // The two runs of a seed compare their logs, and so the order of the threads.
+        tracing::info!(job, worker = std::thread::current().name(), "solving");
+        2 * job
+    }
+}
+
+#[test]
+fn blocking_pool_is_deterministic_and_restarts_with_its_node() {
+    let setup = async |cluster: Cluster| {
+        let solvers = cluster.system().blocking_pool("solvers", 4, || Solver);
+        solvers.await
+    };
+
+    Simulation::new(1, setup).run(0..1, async |sim| {
+        for _ in 0..2 {
+            let solvers = sim.node(0).await;
+            let results = try_join_all((0..50).map(|job| solvers.solve(job))).await;
+            assert_eq!(results.unwrap(), Vec::from_iter((0..100).step_by(2)));
+
+            sim.inject(Crash(0));
+            sleep(SECOND).await;
+            sim.heal(&Crash(0));
+            sim.settle().await;
+        }
+    });
+}
+
 struct Auditor;
 
 #[actor(remote = "shop/auditor@1")]

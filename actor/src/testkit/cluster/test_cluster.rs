@@ -36,7 +36,8 @@ const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(24 * 60 * 60);
 /// # Panics
 ///
 /// Panics if the test panics or exceeds its [time limit](TestCluster::set_time_limit), or if a node
-/// fails to shut down.
+/// fails to shut down. Also panics if an actor has panicked, unless the test has called
+/// [`expect_panic`](crate::testkit::expect_panic).
 ///
 /// ```
 /// use greenroom::prelude::*;

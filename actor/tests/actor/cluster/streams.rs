@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use greenroom::prelude::*;
 use greenroom::remote::{Node, NodeBuilder, RemoteMessage, RemoteStream, StreamError};
-use greenroom::testkit::{TestCluster, run_cluster};
+use greenroom::testkit::{TestCluster, expect_panic, run_cluster};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -458,6 +458,7 @@ fn panic_in_the_serializer_of_an_item_fails_the_stream() {
     }
 
     run_cluster(0, async |cluster| {
+        expect_panic("not zero");
         let stream = RemoteStream::new(stream::iter([0, 1, 0]).map(Fragile));
         let (items, error) = until_error::<u8>(transfer_as(cluster, stream).await).await;
         assert_eq!(items, [0]);
@@ -468,6 +469,7 @@ fn panic_in_the_serializer_of_an_item_fails_the_stream() {
 #[test]
 fn source_panic_is_an_error_locally_and_remotely() {
     run_cluster(0, async |cluster| {
+        expect_panic("no disk");
         let new = || RemoteStream::new(stream::iter(0..9).inspect(|n| assert!(*n < 2, "no disk")));
         for stream in [new(), transfer(cluster, new()).await] {
             let (items, error) = until_error::<u64>(stream).await;

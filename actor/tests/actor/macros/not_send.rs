@@ -151,7 +151,8 @@ fn dropped_runtime_drops_the_instance_on_its_thread() {
 async fn each_worker_of_a_blocking_pool_has_its_own_state() {
     let (factory, _lines) = factory();
     let system = System::new("not-send");
-    let pool = system.blocking_pool("scripts", 2, factory).await.unwrap();
+    let pool = system.blocking_pool("scripts", 2, factory);
+    let pool = pool.routing(Routing::round_robin()).await.unwrap();
 
     for expected in [1, 1, 2, 2] {
         assert_eq!(pool.add(1).await.unwrap(), expected);

@@ -3,8 +3,11 @@
 mod autoscale;
 mod dedicated_threads;
 mod faults;
+mod random_jobs;
+mod reference;
 mod resize;
 mod routing;
+mod shared_queue;
 mod stop;
 
 use std::collections::BTreeMap;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use greenroom::System;
-use greenroom::testkit::run_cluster;
+use greenroom::testkit::{expect_panic, run_cluster};
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
 use greenroom_protocols::replicated_log::{
     MemberKind, ProposeError, ReplicatedLog, ReplicatedLogExt, StateMachine,
@@ -122,6 +122,8 @@ impl StateMachine for Count {
 #[test]
 fn response_that_cannot_be_encoded_does_not_stop_the_leader() {
     run_cluster(1, async |cluster| {
+        expect_panic("cannot encode");
+
         let replicas = TestReplicas::<Count>::start(cluster).await;
         let leader = replicas.wait_for_leader().await;
         let follower = NODES.into_iter().find(|name| *name != leader).unwrap();

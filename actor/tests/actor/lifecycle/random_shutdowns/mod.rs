@@ -42,6 +42,7 @@ fn shutdown_finishes_or_reports_all_accepted_work_under_random_faults() {
 }
 
 async fn run(seed: u64) -> Coverage {
+    testkit::allow_panics();
     let world = World::new(seed);
     let timeout = world.choose(&[secs(3_600), secs(3_600), STOP_GRACE / 2]);
     let mut system = System::builder("random")

@@ -40,6 +40,7 @@ fn every_actor_recovers_or_escalates_under_random_failures() {
 
 fn run(seed: u64) -> Coverage {
     testkit::run(seed, async |system| {
+        testkit::allow_panics();
         let world = Arc::new(Mutex::new(World::new(seed)));
         let mut model = Model::new(world.lock().tree.clone());
         spawn_root(&system, &world).await;

@@ -99,6 +99,8 @@ fn cancellation_and_replacement_say_whether_an_attempt_has_begun() {
 #[cfg_attr(not(feature = "long"), ignore = "long")]
 fn large_replies_and_panics_of_dropped_attempts_still_have_an_outcome() {
     run(1, 1, async |rig| {
+        greenroom::testkit::expect_panic("dropped");
+
         rig.act(
             0,
             [

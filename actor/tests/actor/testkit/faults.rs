@@ -1,4 +1,4 @@
-//! The test kit: injected faults affect only the chosen messages, and every loss is counted.
+//! Injected faults affect only the chosen messages, and every loss is counted.
 
 use std::time::Duration;
 
