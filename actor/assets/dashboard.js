@@ -94,13 +94,17 @@ function renderActors({ system, actors, count, cycles, dead_letters }) {
   const time = performance.now(), inCycle = new Set(cycles.flat());
   const rate = ({ id, handled }) => previous.handled.has(id)
     ? Math.round((handled - previous.handled.get(id)) * 1000 / (time - previous.time)) : '';
-  table('actors', ['Actor', 'State', 'Queued', 'Per second', 'Handled', 'Restarts', 'Waits for'], actors.map(actor => [
+  const headings = ['Actor', 'State', 'Queued', 'Per second', 'Handled', 'Restarts', 'Waits for', 'Handler'];
+  const cells = actor => [
     '   '.repeat(actor.tree_depth) + (actor.path.split('/').pop() || '/'),
     actor.is_handling && actor.state === 'running' ? 'handling' : actor.state,
     actor.queued === actor.capacity ? bad(`${actor.queued} (full)`) : actor.queued,
     rate(actor), actor.handled, actor.restarts,
     inCycle.has(actor.path) ? bad(`${actor.waits_for} (cycle)`) : actor.waits_for,
-  ]));
+    actor.handler && `${actor.handler} (${(actor.handler_age_ms / 1000).toFixed(1)} s)`,
+  ];
+  table('actors', headings, actors.filter(actor => !actor.is_internal).map(cells));
+  table('internal-actors', headings, actors.filter(actor => actor.is_internal).map(cells));
   previous = { time, handled: new Map(actors.map(actor => [actor.id, actor.handled])) };
 }
 

@@ -8,6 +8,9 @@
 //!
 //! On a current-thread runtime, no timer fires while an actor blocks. There, each poll is timed
 //! instead, and reported once it has ended.
+//!
+//! The age of a handler in a snapshot comes from the same two sources. It counts from the first
+//! sample that saw the handler, or from the timed poll in which it started.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
@@ -68,6 +71,7 @@ pub(crate) enum BlockingCheck {
 /// The watchdog of one system.
 pub(crate) struct Watchdog {
     thresholds: Thresholds,
+    origin: Instant,
     timer_driver: Weak<TimerDriver>,
     /// The actors for the next sample, or `None` if there is no timer.
     listed: Mutex<Option<Vec<Sample>>>,
@@ -76,7 +80,8 @@ pub(crate) struct Watchdog {
     pub(crate) reports: AtomicU64,
 }
 
-/// What an actor's task is doing. It is outside the cell, which the watchdog must not keep alive.
+/// What an actor's task is doing. It has an allocation of its own, because the watchdog must not
+/// keep the cell alive.
 pub(crate) struct Activity {
     /// Counts the starts and ends of handlers, so it is odd while one runs. It has one writer.
     handler: AtomicU32,
@@ -84,7 +89,7 @@ pub(crate) struct Activity {
 }
 
 struct State {
-    /// `None` once the task has ended.
+    /// `None` unless the actor has a task.
     actor: Option<Arc<dyn Monitored>>,
     /// The message or hook that was started last.
     name: &'static str,
@@ -92,10 +97,23 @@ struct State {
     timed_since: Option<Instant>,
     /// Counts the starts and ends of polls, like [`Activity::handler`].
     poll: u32,
-    /// The last handler that was reported as slow.
+    /// The last handler that was reported as slow, or that is exempt from reports.
     reported_handler: u32,
+    /// The last handler that was seen running.
+    seen_handler: u32,
+    /// When that handler was first seen, in nanoseconds since the watchdog's origin. An `Instant`
+    /// would make every actor larger.
+    seen_at_nanos: u64,
     check: BlockingCheck,
     is_listed: bool,
+}
+
+/// The handler or hook that an actor is running.
+#[derive(Clone, Copy)]
+pub(crate) struct RunningHandler {
+    pub(crate) name: &'static str,
+    /// How long it has run, which may be too low by the time between two samples.
+    pub(crate) age: Duration,
 }
 
 /// The task's handle to its [`Activity`].
@@ -130,19 +148,49 @@ fn is_running(count: u32) -> bool {
 }
 
 impl Activity {
-    pub(crate) fn new(actor: Arc<dyn Monitored>, check: BlockingCheck) -> Arc<Self> {
+    pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
             handler: AtomicU32::new(0),
             state: SpinLock::new(State {
-                actor: Some(actor),
+                actor: None,
                 name: "",
                 timed_since: None,
                 poll: 0,
                 reported_handler: 0,
-                check,
+                seen_handler: 0,
+                seen_at_nanos: 0,
+                check: BlockingCheck::Disabled,
                 is_listed: false,
             }),
         })
+    }
+
+    /// Starts to monitor the task of `actor`, until its [`ActivityRecorder`] is dropped.
+    pub(crate) fn monitor(&self, actor: Arc<dyn Monitored>, check: BlockingCheck) {
+        let mut state = self.state.lock();
+        debug_assert!(state.actor.is_none(), "an actor has only one task");
+        state.actor = Some(actor);
+        state.check = check;
+    }
+
+    pub(crate) fn running_handler(&self) -> Option<RunningHandler> {
+        let state = self.state.lock();
+        let handler = self.handler.load(Relaxed);
+        if !is_running(handler) {
+            return None;
+        }
+
+        let origin = state.actor.as_ref()?.watchdog().origin;
+        let since = if handler == state.seen_handler {
+            Some(origin + Duration::from_nanos(state.seen_at_nanos))
+        } else {
+            state.timed_since
+        };
+        let name = state.name;
+        drop(state);
+
+        let age = since.map_or(Duration::ZERO, |since| since.elapsed());
+        Some(RunningHandler { name, age })
     }
 
     pub(crate) fn start_poll(self: &Arc<Self>) {
@@ -160,8 +208,14 @@ impl Activity {
     pub(crate) fn end_poll(self: &Arc<Self>) {
         let mut state = self.state.lock();
         state.poll = state.poll.wrapping_add(1);
-        let must_list = !state.is_listed && is_running(self.handler.load(Relaxed));
+        let handler = self.handler.load(Relaxed);
+        let must_list = !state.is_listed && state.is_unreported(handler);
+
         let timed_since = state.timed_since.take();
+        if let Some(since) = timed_since {
+            state.record_seen(handler, since);
+        }
+
         let name = state.name;
         drop(state);
 
@@ -212,6 +266,23 @@ impl Activity {
     }
 }
 
+impl State {
+    fn is_unreported(&self, handler: u32) -> bool {
+        is_running(handler) && handler != self.reported_handler
+    }
+
+    /// Records that `handler` was running at `time`, unless it was seen earlier or has ended.
+    fn record_seen(&mut self, handler: u32, time: Instant) {
+        if is_running(handler)
+            && handler != self.seen_handler
+            && let Some(actor) = &self.actor
+        {
+            self.seen_at_nanos = (time - actor.watchdog().origin).as_nanos() as u64;
+            self.seen_handler = handler;
+        }
+    }
+}
+
 impl ActivityRecorder {
     pub(crate) fn new(activity: Arc<Activity>) -> Self {
         Self { activity, name: "" }
@@ -231,6 +302,12 @@ impl ActivityRecorder {
         self.set_name(message);
         let count = &self.activity.handler;
         count.store(count.load(Relaxed) | 1, Relaxed);
+    }
+
+    /// Starts a hook that snapshots show, but that is never reported as slow.
+    pub(crate) fn start_unreported(&mut self, hook: &'static str) {
+        self.start_handler(hook);
+        self.activity.state.lock().reported_handler = self.activity.handler.load(Relaxed);
     }
 
     /// Records the end of a handler. It may also be called if none has started.
@@ -257,6 +334,7 @@ impl Watchdog {
                 blocked: thresholds.blocked.max(MIN_PERIOD),
                 slow: thresholds.slow.max(MIN_PERIOD),
             },
+            origin: Instant::now(),
             timer_driver: Arc::downgrade(timer_driver),
             listed: Mutex::new(None),
             log_limiter: Mutex::new(WarningLimiter::per_second(LINES_PER_SECOND)),
@@ -289,7 +367,7 @@ impl Watchdog {
     }
 
     /// Updates `sample`, and returns whether the actor needs another one.
-    fn check(&self, sample: &mut Sample) -> bool {
+    fn check(&self, sample: &mut Sample, now: Instant) -> bool {
         let activity = &sample.activity;
         let period = self.period();
 
@@ -297,13 +375,14 @@ impl Watchdog {
         let handler = activity.handler.load(Relaxed);
         let in_poll = period * sample.poll.update(state.poll);
         let in_handler = period * sample.handler.update(handler);
+        state.record_seen(handler, now);
 
         let has_just_exceeded = |time: Duration, limit| time >= limit && time - period < limit;
         let is_blocked = state.check == BlockingCheck::Sampled
             && is_running(state.poll)
             && has_just_exceeded(in_poll, self.thresholds.blocked);
 
-        let is_unreported = is_running(handler) && handler != state.reported_handler;
+        let is_unreported = state.is_unreported(handler);
         let is_slow = is_unreported && in_handler >= self.slow_threshold(&state);
         if is_slow {
             state.reported_handler = handler;
@@ -343,7 +422,8 @@ impl Watchdog {
 impl TimerCallback for Watchdog {
     fn fire(self: Arc<Self>) {
         let mut samples = self.listed.lock().replace(Vec::new()).unwrap_or_default();
-        samples.retain_mut(|sample| self.check(sample));
+        let now = Instant::now();
+        samples.retain_mut(|sample| self.check(sample, now));
 
         let mut listed = self.listed.lock();
         listed.get_or_insert_default().append(&mut samples);

@@ -47,6 +47,11 @@ struct ActorRow {
     handled: u64,
     restarts: u32,
     waits_for: Option<String>,
+    handler: Option<String>,
+    handler_age_ms: Option<f64>,
+    /// A node of an earlier release does not send it.
+    #[serde(default)]
+    is_internal: bool,
 }
 
 impl Actors {
@@ -101,12 +106,26 @@ fn show(list: ActorList) -> String {
         summary += &format!("\ncycle of asks: {}", printable(&cycle.join(" -> ")));
     }
 
-    let rows = list.actors.into_iter().map(|actor| {
+    let (internal, of_user): (Vec<_>, Vec<_>) =
+        list.actors.into_iter().partition(|actor| actor.is_internal);
+
+    let mut text = actor_table("ACTOR", of_user);
+    if !internal.is_empty() {
+        text += &format!("\n\n{}", actor_table("GREENROOM'S OWN", internal));
+    }
+
+    format!("{text}\n\n{summary}")
+}
+
+fn actor_table(heading: &str, actors: Vec<ActorRow>) -> String {
+    let rows = actors.into_iter().map(|actor| {
         let state = if actor.is_handling && actor.state == "running" {
             "handling".to_owned()
         } else {
             actor.state
         };
+        let handler = actor.handler.zip(actor.handler_age_ms);
+        let handler = handler.map(|(name, age_ms)| format!("{name} ({:.1} s)", age_ms / 1e3));
 
         [
             actor.path,
@@ -116,18 +135,20 @@ fn show(list: ActorList) -> String {
             actor.handled.to_string(),
             actor.restarts.to_string(),
             or_dash(actor.waits_for),
+            or_dash(handler),
         ]
     });
 
     let header = [
-        "ACTOR",
+        heading,
         "STATE",
         "QUEUED",
         "PER SECOND",
         "HANDLED",
         "RESTARTS",
         "WAITS FOR",
+        "HANDLER",
     ];
 
-    format!("{}\n\n{summary}", table(header, rows))
+    table(header, rows)
 }

@@ -100,9 +100,10 @@ pub trait Actor: Sized + Send + 'static {
     ///
     /// # Cancel safety
     ///
-    /// The future is dropped at an await point if the actor is killed, or if it runs for a whole
-    /// stop grace period while the actor is stopping or restarting. The instance is dropped too, so
-    /// only externally visible state has to be consistent at each await point.
+    /// The future is dropped at an await point if the actor is killed or told to restart, if it
+    /// exceeds a [`handler_timeout`](crate::Spawn::handler_timeout), or if it runs for a whole stop
+    /// grace period while the actor is stopping or restarting. The instance is dropped too, so only
+    /// externally visible state has to be consistent at each await point.
     fn handle(
         &mut self,
         message: Self::Msg,

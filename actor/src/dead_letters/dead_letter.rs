@@ -16,8 +16,8 @@ pub enum DeadLetterReason {
     Stopped,
     /// The handler failed while processing the message.
     Failed(Failure),
-    /// The handler was cancelled because the actor was killed, or was restarted after a sibling
-    /// failed.
+    /// The handler was cancelled because the actor was killed, was told to restart, or was
+    /// restarted after a sibling failed.
     Killed,
     /// The deadline passed, or the caller abandoned its `ask`, before the handler started.
     Expired,

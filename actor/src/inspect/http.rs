@@ -47,6 +47,10 @@ struct ActorRow {
     queue_wait_ms: Option<f64>,
     is_handling: bool,
     waits_for: Option<String>,
+    /// A name from the program's source, so it needs no token.
+    handler: Option<&'static str>,
+    handler_age_ms: Option<f64>,
+    is_internal: bool,
 }
 
 impl ActorRow {
@@ -67,6 +71,9 @@ impl ActorRow {
             queue_wait_ms: actor.queue_wait.map(ms),
             is_handling: actor.is_handling,
             waits_for: actor.waits_for.as_ref().map(|path| paths.show(path)),
+            handler: actor.handler,
+            handler_age_ms: actor.handler_age.map(ms),
+            is_internal: actor.is_internal,
         }
     }
 }
@@ -143,16 +150,18 @@ impl System {
     /// Returns an axum router that serves the result of [`inspect`](Self::inspect) and the [dead
     /// letter counts](Self::dead_letter_counts) as JSON, for a dashboard or `curl`.
     ///
-    /// `GET /actors` lists the first 1,000 actors, parents before their children. Two optional
-    /// query parameters filter the list:
+    /// `GET /actors` lists the first 1,000 actors: parents before their children, and yours before
+    /// [Greenroom's own](ActorInfo::is_internal). Two optional query parameters filter the list:
     ///
     /// - `?max_depth=2` omits actors more than 2 levels below the root.
     /// - `?max_children=30` lists only 30 children of each actor, which is useful when there are
-    ///   many keyed actors. It prefers those that wait for a reply, have queued messages, are
-    ///   handling one, have restarted, or have handled the most, in that order.
+    ///   many keyed actors. It prefers those whose handler has run for the most seconds, that wait
+    ///   for a reply, have queued messages, are handling one, are yours, have restarted, or have
+    ///   handled the most, in that order.
     ///
     /// It has no authentication, and a name or a key can contain a user's data. Each actor is
-    /// therefore shown as its message type and its ID, as in `/user/CartMsg#7`. Each request visits
+    /// therefore shown as its message type and its ID, as in `/user/CartMsg#7`, and its handler
+    /// by the name that [`Actor::describe`](crate::Actor::describe) returns. Each request visits
     /// every actor, so poll at most every few seconds.
     ///
     /// ```
@@ -211,9 +220,9 @@ impl ActorsQuery {
                 let order = |index: &usize| (Reverse(interest(&snapshot.actors[*index])), *index);
                 children.select_nth_unstable_by_key(max_children, order);
                 children.truncate(max_children);
-                children.sort_unstable();
             }
 
+            children.sort_unstable_by_key(|index| (snapshot.actors[*index].is_internal, *index));
             stack.extend(children.into_iter().rev());
         }
 
@@ -223,11 +232,15 @@ impl ActorsQuery {
 
 /// Ranks an actor by how likely it is to explain a stuck request.
 fn interest(actor: &ActorInfo) -> impl Ord + use<> {
+    // In whole seconds, so that a handler that just happens to be running outranks nothing.
+    let stuck_for = actor.handler_age.unwrap_or_default().as_secs();
     let waits = actor.waits_for.is_some();
     (
+        stuck_for,
         waits,
         actor.mailbox_len,
         actor.is_handling,
+        !actor.is_internal,
         actor.restarts,
         actor.handled,
     )
@@ -291,6 +304,9 @@ mod tests {
             queue_wait_ms: Some(10.5),
             is_handling: true,
             waits_for: Some("/user/b".to_owned()),
+            handler: Some("Save"),
+            handler_age_ms: Some(13.5),
+            is_internal: true,
         };
 
         let response = ActorsResponse {

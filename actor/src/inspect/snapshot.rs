@@ -24,10 +24,19 @@ pub struct ActorInfo {
     pub tree_depth: usize,
     /// Whether the actor is [keyed](crate::KeyedActors), so that its name is a key.
     pub is_keyed: bool,
+    /// Whether Greenroom runs the actor for itself, as it does for a node or a replicated log. An
+    /// actor that has one of yours below it, such as the manager of a singleton, counts as yours.
+    pub is_internal: bool,
     /// The actor's current state.
     pub state: ActorState,
     /// Whether the actor is handling a message, even if its handler is suspended.
     pub is_handling: bool,
+    /// The handler that is running or suspended: the name of its message, as
+    /// [`Actor::describe`](crate::Actor::describe) returns it, or a hook such as `"started"`.
+    pub handler: Option<&'static str>,
+    /// How long that handler has been running. Actors are sampled, so this can be up to a second
+    /// too low.
+    pub handler_age: Option<Duration>,
     /// The number of queued messages. The actor may hold up to 256 more in a dequeued batch.
     pub mailbox_len: usize,
     /// The mailbox capacity in messages, or `usize::MAX` if the mailbox is unbounded.
@@ -57,7 +66,8 @@ pub struct ActorInfo {
 
 /// A snapshot of all actors in a system.
 ///
-/// The snapshot is not atomic: actors keep running while they are read one by one.
+/// The snapshot is not atomic: actors keep running while they are read one by one. It prints as a
+/// tree of your actors, followed by [Greenroom's own](ActorInfo::is_internal).
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Snapshot {
@@ -114,42 +124,60 @@ impl Snapshot {
 
 impl fmt::Display for Snapshot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for actor in &self.actors {
-            let indent = actor.tree_depth * 2;
-            let name = actor.path.name();
-            write!(f, "{:indent$}{name}  {:?}", "", actor.state)?;
-            write!(
-                f,
-                "  queued {}/{}",
-                actor.mailbox_len, actor.mailbox_capacity
-            )?;
-            write!(f, "  handled {}", actor.handled)?;
+        let (internal, of_user): (Vec<_>, Vec<_>) =
+            self.actors.iter().partition(|actor| actor.is_internal);
 
-            if actor.shed > 0 {
-                write!(f, "  shed {}", actor.shed)?;
-            }
+        for actor in of_user {
+            write_line(f, actor)?;
+        }
 
-            if actor.failed > 0 {
-                write!(f, "  failed {}, restarted {}", actor.failed, actor.restarts)?;
-            }
-
-            if let Some(failure) = &actor.failure {
-                write!(f, "  after: {failure:#}")?;
-            }
-
-            if let Some(target) = &actor.waits_for {
-                write!(f, "  waits for {target}")?;
-            }
-
-            writeln!(f)?;
+        if !internal.is_empty() {
+            writeln!(f, "Greenroom's own actors")?;
+        }
+        for actor in internal {
+            write_line(f, actor)?;
         }
 
         Ok(())
     }
 }
 
+fn write_line(f: &mut fmt::Formatter<'_>, actor: &ActorInfo) -> fmt::Result {
+    let indent = actor.tree_depth * 2;
+    let name = actor.path.name();
+    write!(f, "{:indent$}{name}  {:?}", "", actor.state)?;
+    write!(
+        f,
+        "  queued {}/{}",
+        actor.mailbox_len, actor.mailbox_capacity
+    )?;
+    write!(f, "  handled {}", actor.handled)?;
+
+    if let Some((handler, age)) = actor.handler.zip(actor.handler_age) {
+        write!(f, "  in {handler} for {:.1} s", age.as_secs_f64())?;
+    }
+
+    if actor.shed > 0 {
+        write!(f, "  shed {}", actor.shed)?;
+    }
+
+    if actor.failed > 0 || actor.restarts > 0 {
+        write!(f, "  failed {}, restarted {}", actor.failed, actor.restarts)?;
+    }
+
+    if let Some(failure) = &actor.failure {
+        write!(f, "  after: {failure:#}")?;
+    }
+
+    if let Some(target) = &actor.waits_for {
+        write!(f, "  waits for {target}")?;
+    }
+
+    writeln!(f)
+}
+
 impl System {
-    /// Takes a snapshot of every actor's state, mailbox, counters and wait target.
+    /// Takes a snapshot of every actor's state, running handler, mailbox, counters and wait target.
     ///
     /// This visits all actors on the calling thread. Use it for a console or a health check, not on
     /// every request.
@@ -183,7 +211,19 @@ impl System {
             }
         }
 
+        classify_by_subtree(&mut actors);
         Snapshot { actors }
+    }
+}
+
+/// Leaves a top-level actor and its descendants internal only if all of them are, so that each of
+/// the two lists consists of whole subtrees.
+fn classify_by_subtree(actors: &mut [ActorInfo]) {
+    for subtree in actors.chunk_by_mut(|_, next| next.tree_depth > 1) {
+        let is_internal = subtree.iter().all(|actor| actor.is_internal);
+        for actor in subtree {
+            actor.is_internal = is_internal;
+        }
     }
 }
 
@@ -202,18 +242,22 @@ fn actor_info(cell: &dyn AnyCell, tree_depth: usize) -> ActorInfo {
         .used_links()
         .and_then(|links| links.wait_targets.lock().first().cloned());
     let is_stopping = cell.is_stopped();
+    let handler = header.activity.running_handler();
 
     ActorInfo {
         id: header.id,
         path: header.path(),
         tree_depth,
         is_keyed: header.is_keyed,
+        is_internal: header.is_internal,
         state: if is_stopping {
             ActorState::Stopping
         } else {
             stats.state()
         },
         is_handling: stats.is_active(),
+        handler: handler.map(|handler| handler.name),
+        handler_age: handler.map(|handler| handler.age),
         mailbox_len,
         mailbox_capacity,
         shed: cell.shed_count(),

@@ -49,6 +49,7 @@ struct KeyedSpec<K, A: Actor> {
     factory: FactoryFn<K, A>,
     mailbox: Option<MailboxConfigFn<A::Msg>>,
     is_traced: bool,
+    handler_timeout: Option<Duration>,
     /// Whether queued messages must stay in the mailbox, from where a handoff can take them.
     is_sharded: bool,
 }
@@ -63,6 +64,7 @@ fn spawn_keyed_children<'a, K, A: Actor>(
         factory: Box::new(factory),
         mailbox: None,
         is_traced: false,
+        handler_timeout: None,
         is_sharded: false,
     };
 
@@ -132,6 +134,13 @@ where
         self
     }
 
+    /// Limits the time of each actor's handlers, like
+    /// [`Spawn::handler_timeout`](crate::Spawn::handler_timeout). Default: no limit.
+    pub fn handler_timeout(mut self, limit: Duration) -> Self {
+        self.spec.handler_timeout = Some(limit);
+        self
+    }
+
     /// Prepares the actors for being moved between nodes.
     #[cfg(feature = "remote")]
     pub(crate) fn sharded(mut self) -> Self {
@@ -159,6 +168,7 @@ where
         let factory = move || KeyedSupervisor::new(Arc::clone(&shared), strategy.clone());
 
         let supervisor = spawn_child(self.parent, self.parent_strategy, self.name, factory)
+            .on_behalf_of::<A>()
             .start_and_wait()
             .await?;
         let spawn_keyed = keyed_spawner(Arc::new(self.spec), eviction);
@@ -208,6 +218,9 @@ where
                     .mailbox(move |mailbox| mailbox_spec.configure(mailbox));
             if spec.is_traced {
                 spawn = spawn.trace_messages();
+            }
+            if let Some(limit) = spec.handler_timeout {
+                spawn = spawn.handler_timeout(limit);
             }
 
             spawn.spawn_keyed()

@@ -5,6 +5,7 @@ use std::future::{Future, IntoFuture};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use thiserror::Error;
 
@@ -62,6 +63,7 @@ pub(super) struct PoolSpec<A: Actor> {
     pub(super) restart: RestartType,
     pub(super) autoscale: Option<Autoscale>,
     pub(super) has_dedicated_threads: bool,
+    pub(super) handler_timeout: Option<Duration>,
 }
 
 impl<A: Actor> PoolSpec<A> {
@@ -115,6 +117,7 @@ pub(crate) fn spawn_child_pool<'a, A: Actor>(
         restart: RestartType::Permanent,
         autoscale: None,
         has_dedicated_threads: false,
+        handler_timeout: None,
     };
 
     SpawnPool {
@@ -178,6 +181,13 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
     /// resized, and fails to start with this setting.
     pub fn autoscale(mut self, autoscale: Autoscale) -> Self {
         self.spec.autoscale = Some(autoscale);
+        self
+    }
+
+    /// Limits the time of each worker's handlers, like
+    /// [`Spawn::handler_timeout`](crate::Spawn::handler_timeout). Default: no limit.
+    pub fn handler_timeout(mut self, limit: Duration) -> Self {
+        self.spec.handler_timeout = Some(limit);
         self
     }
 

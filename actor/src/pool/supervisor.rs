@@ -74,6 +74,9 @@ impl<A: Actor> PoolSupervisor<A> {
             if self.spec.has_dedicated_threads {
                 spawn = spawn.on_dedicated_thread();
             }
+            if let Some(limit) = self.spec.handler_timeout {
+                spawn = spawn.handler_timeout(limit);
+            }
 
             let cell = spawn.start_and_wait().await?;
             self.spec.next_worker_id.store(id + 1, Ordering::Relaxed);

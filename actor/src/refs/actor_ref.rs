@@ -172,10 +172,39 @@ impl<M: Send + 'static> ActorRef<M> {
     /// Kills the actor and its children. The running handler is canceled at its next await point,
     /// and queued messages become dead letters.
     ///
-    /// Returns immediately, and the actor is not restarted. A handler that never yields cannot be
-    /// canceled: its actor is abandoned after the kill grace period (default: 5 s).
+    /// Returns immediately, and the actor is not [restarted](Self::restart_instance). A handler
+    /// that never yields cannot be canceled: its actor is abandoned after the kill grace period
+    /// (default: 5 s).
     pub fn kill(&self) {
         Arc::clone(&self.inner).kill();
+    }
+
+    /// Replaces the actor's instance with a new one, even if a handler or `started` hangs. Returns
+    /// immediately. References, watches, and queued and stashed messages are kept.
+    ///
+    /// A running handler is canceled at its next await point, so not while it blocks its thread.
+    /// Its message becomes a dead letter, its ask returns
+    /// [`AskError::Killed`](crate::AskError::Killed), and the stop hooks do not run. Between two
+    /// messages, nothing is lost and the hooks run.
+    ///
+    /// This is no failure: it has no backoff, does not count toward the restart intensity, and does
+    /// not reach [`on_failure`](crate::supervision::Strategy::on_failure). The siblings in the
+    /// supervisor's [scope](crate::supervision::Scope) restart too.
+    ///
+    /// It has no effect on an actor that has no instance at the moment, or that is stopping and
+    /// runs no handler. A [temporary](crate::supervision::RestartType::Temporary) actor, such as
+    /// one from `spawn_value`, cannot restart, and only logs the request.
+    ///
+    /// ```
+    /// # use greenroom::prelude::*;
+    /// # async fn demo(worker: ActorRef<u8>) -> Result<(), SendError<u8>> {
+    /// worker.restart_instance();
+    /// worker.tell(7).await?; // The new instance handles this.
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias = "restart")]
+    pub fn restart_instance(&self) {
+        Arc::clone(&self.inner).restart();
     }
 
     /// Waits until the actor has terminated and returns the reason. Completes immediately if it has

@@ -28,6 +28,8 @@ pub(crate) trait AnyActor: Send + Sync {
 
     fn kill(self: Arc<Self>);
 
+    fn restart(self: Arc<Self>);
+
     fn is_stopped(&self) -> bool;
 
     /// Returns whether the actor accepts messages from the current sender. A stopping actor accepts
@@ -161,6 +163,10 @@ impl<T: Forwarder> AnyActor for T {
 
     fn kill(self: Arc<Self>) {
         self.target_arc().kill();
+    }
+
+    fn restart(self: Arc<Self>) {
+        self.target_arc().restart();
     }
 
     fn is_stopped(&self) -> bool {
@@ -456,6 +462,8 @@ impl AnyActor for DeadRef {
     fn stop(self: Arc<Self>) {}
 
     fn kill(self: Arc<Self>) {}
+
+    fn restart(self: Arc<Self>) {}
 
     fn is_stopped(&self) -> bool {
         true

@@ -259,8 +259,8 @@ pub enum AskError {
     /// Unknown: the handler failed while handling the message.
     #[error("the handler failed: {0}")]
     Failed(#[source] Failure),
-    /// Unknown: the handler was canceled, because the actor was killed or was restarted after a
-    /// sibling failed.
+    /// Unknown: the handler was canceled, because the actor was killed, was told to restart, or was
+    /// restarted after a sibling failed.
     #[error("the handler was canceled because the actor was killed or restarted")]
     Killed,
     /// Unknown: the actor's node was lost after the message was sent.

@@ -363,6 +363,7 @@ impl AnyInboundQueue for InboundQueue {
         match mode {
             StopMode::Graceful => self.actor.any_actor().stop(),
             StopMode::Kill => self.actor.any_actor().kill(),
+            StopMode::Restart => self.actor.any_actor().restart(),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! [`RemoteRef`]: the implementation behind an `ActorRef` to an actor on another node.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
@@ -126,7 +127,7 @@ impl RemoteRef {
         }
     }
 
-    /// Asks the peer to stop or kill the actor.
+    /// Asks the peer to stop, kill or restart the actor.
     fn send_stop(&self, mode: StopMode) {
         if self.import.is_terminated() {
             return;
@@ -229,6 +230,19 @@ impl AnyActor for RemoteRef {
 
     fn kill(self: Arc<Self>) {
         self.send_stop(StopMode::Kill);
+    }
+
+    fn restart(self: Arc<Self>) {
+        // An earlier release would take the request for a protocol violation.
+        if self.association.protocol_version.load(Ordering::Relaxed) < StopMode::RESTART_SINCE {
+            logging::warn!(
+                node = %self.association.config.peer_name, actor = %self.path(),
+                "cannot restart an actor on a node of an earlier release; upgrade that node"
+            );
+            return;
+        }
+
+        self.send_stop(StopMode::Restart);
     }
 
     fn is_stopped(&self) -> bool {

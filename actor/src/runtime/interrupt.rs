@@ -10,7 +10,6 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use greenroom_resilience::deadline::Deadline;
@@ -18,8 +17,8 @@ use pin_project::pin_project;
 
 use super::task::TaskCore;
 use crate::failure::ActorResult;
-use crate::mailbox::{Attachment, HandlerStatus};
-use crate::tree::{AnyCell, flag, handle_child_events, is_deadlocked};
+use crate::mailbox::HandlerStatus;
+use crate::tree::{flag, handle_child_events, is_deadlocked};
 
 /// The reason why a hook was dropped at an await point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,6 +27,21 @@ pub(super) enum Interrupt {
     Killed,
     /// The grace period for stopping the instance, such as in a group restart, has expired.
     Halted,
+    /// The actor was told to restart.
+    Restarted,
+    /// The handler has exceeded the actor's limit on its time.
+    TimedOut,
+}
+
+/// The kind of hook that an actor is running, which determines what can interrupt it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum HookKind {
+    /// An async factory or `started`. It has no time limit, because it may have to load state.
+    Start,
+    /// The handler of a message or a signal.
+    Handler,
+    /// `stopping` or `stopped`. Its grace period limits it, and the instance ends anyway.
+    Stop,
 }
 
 /// A running hook that can be interrupted. It adds no cost if the hook completes on its first poll.
@@ -38,8 +52,8 @@ pub(super) struct Interruptible<'a, F> {
     core: &'a mut TaskCore,
 }
 
-/// Wraps the future `hook` so that a kill or an expired grace period can cancel it at an await
-/// point. The current message's metadata (`Attachment`) is notified at each await point.
+/// Wraps the future `hook` so that an [`Interrupt`] can cancel it at an await point. The current
+/// message's metadata (`Attachment`) is notified at each await point.
 pub(super) fn interruptible<F>(core: &mut TaskCore, hook: F) -> Interruptible<'_, F> {
     core.current.has_suspended = false;
     Interruptible { hook, core }
@@ -93,51 +107,65 @@ impl TaskCore {
         }
     }
 
-    /// Records that the hook is pending, and checks whether it must be interrupted.
+    /// Records that the hook is pending, handles child events, and checks for an interrupt.
     fn on_pending(&mut self, cx: &mut Context<'_>) -> Poll<Interrupt> {
-        let interrupt = poll_control(&*self.cell, self.current.attachment.as_ref(), cx);
+        if let Some(attachment) = &self.current.attachment {
+            attachment.on_poll_end(&HandlerStatus::Pending);
+        }
+
+        // Register the waker before checking the flags, so that no wakeup is lost.
+        self.cell.register_waker(cx);
+        if self.cell.header().has_flag(flag::CHILD_EVENTS) {
+            handle_child_events(&*self.cell);
+        }
+
+        let interrupt = self.due_interrupt();
         self.current.has_suspended = true;
         // The next poll may consume the wakeup for a new message, so the mailbox must be checked
         // again.
         self.current.wakeup_armed = false;
-        interrupt
-    }
-}
 
-/// Handles child events and checks for an interrupt while a hook is pending.
-fn poll_control(
-    cell: &dyn AnyCell,
-    attachment: Option<&Arc<dyn Attachment>>,
-    cx: &mut Context<'_>,
-) -> Poll<Interrupt> {
-    if let Some(attachment) = attachment {
-        attachment.on_poll_end(&HandlerStatus::Pending);
-    }
+        let Some(interrupt) = interrupt else {
+            return Poll::Pending;
+        };
 
-    // Register the waker before checking the flags, so that no wakeup is lost.
-    cell.register_waker(cx);
-    let header = cell.header();
-    if header.has_flag(flag::CHILD_EVENTS) {
-        handle_child_events(cell);
-    }
-
-    let interrupt = if header.has_flag(flag::KILL) {
-        Interrupt::Killed
-    } else if header.has_flag(flag::FORCE_HALT) || is_deadlocked(cell) {
-        // A deadlock acts as if the grace period had already expired.
-        if header.has_flag(flag::STOP) {
-            Interrupt::Killed
-        } else {
-            Interrupt::Halted
+        // Attribute the effects of dropping the hook, such as dropping its reply, to this poll.
+        if let Some(attachment) = &self.current.attachment {
+            attachment.on_resume();
         }
-    } else {
-        return Poll::Pending;
-    };
 
-    // Attribute the effects of dropping the hook, such as dropping its reply, to this poll.
-    if let Some(attachment) = attachment {
-        attachment.on_resume();
+        Poll::Ready(interrupt)
     }
 
-    Poll::Ready(interrupt)
+    /// Returns the strongest reason to drop the pending hook, if there is any.
+    fn due_interrupt(&self) -> Option<Interrupt> {
+        let header = self.cell.header();
+        if header.has_flag(flag::KILL) {
+            return Some(Interrupt::Killed);
+        }
+
+        // A deadlock acts as if the grace period had already expired.
+        if header.has_flag(flag::FORCE_HALT) || is_deadlocked(&*self.cell) {
+            return Some(if header.has_flag(flag::STOP) {
+                Interrupt::Killed
+            } else {
+                Interrupt::Halted
+            });
+        }
+
+        let hook = self.current.hook;
+        if hook != HookKind::Stop && header.has_flag(flag::RESTART) {
+            return Some(Interrupt::Restarted);
+        }
+
+        let timer = header
+            .handler_timer()
+            .filter(|_| hook == HookKind::Handler)?;
+        if !self.current.has_suspended {
+            timer.start();
+        }
+        timer
+            .poll_expired(&self.cell)
+            .then_some(Interrupt::TimedOut)
+    }
 }

@@ -9,8 +9,7 @@ use futures::future::BoxFuture;
 use tokio::task::coop;
 use tracing::Span;
 
-use super::interrupt::{Interrupt, interruptible};
-use super::pool_worker::poll_pool_worker;
+use super::interrupt::{HookKind, Interrupt, interruptible};
 use super::task::{ActorTask, Lifecycle, TaskCore};
 use crate::behavior::{self, Actor, Passivation, SelfStop};
 use crate::dead_letters::DeadLetterReason;
@@ -28,6 +27,7 @@ use crate::watchdog::ActivityRecorder;
 pub(super) const CONTROL_FLAGS: u32 = flag::KILL
     | flag::OVERDUE
     | flag::HALT
+    | flag::RESTART
     | flag::CHILD_EVENTS
     | flag::ESCALATED
     | flag::TIMER
@@ -47,6 +47,8 @@ pub(super) enum Exit {
     Killed,
     /// A hook failed.
     Failed(Failure),
+    /// A handler was interrupted at the actor's limit on its time.
+    TimedOut(Failure),
     /// The factory or `started` failed.
     StartFailed(Failure),
     /// A child's failure was escalated.
@@ -56,6 +58,27 @@ pub(super) enum Exit {
     Halted {
         forced: bool,
     },
+    /// The actor was told to restart. `forced` is set if its hook was interrupted.
+    Restarted {
+        forced: bool,
+    },
+}
+
+impl Exit {
+    /// Returns the exit of an instance whose hook was dropped because of `interrupt`.
+    #[cold]
+    pub(super) fn after(interrupt: Interrupt, cell: &dyn AnyCell) -> Self {
+        match interrupt {
+            Interrupt::Killed => Self::Killed,
+            Interrupt::Halted => match take_escalated_failure(cell) {
+                // The grace period was started by an escalation, not by a group restart.
+                Some(failure) => Self::Escalated(failure),
+                None => Self::Halted { forced: true },
+            },
+            Interrupt::Restarted => Self::Restarted { forced: true },
+            Interrupt::TimedOut => Self::TimedOut(timeout_failure(cell.header())),
+        }
+    }
 }
 
 /// The next item for the message loop to process.
@@ -194,6 +217,12 @@ impl<A: Actor> ActorTask<A> {
                 ready!(self.poll_idle());
                 continue;
             } else if let Some(envelope) = self.recv_first(cx) {
+                if self.typed.ctx.cell.header.has_flag(flag::RESTART) {
+                    self.leave_for_next_instance(envelope);
+                    continue;
+                }
+
+                self.typed.ctx.cell.header.stats.dequeued.record_started();
                 envelope
             } else {
                 match ready!(self.poll_mailbox(cx)) {
@@ -252,10 +281,16 @@ impl<A: Actor> ActorTask<A> {
         let envelope = cell.mailbox.recv_single_and_park(batch, dequeued, cx)?;
 
         self.core.start_sampling(&cell.header, 0);
-        dequeued.record_started();
         self.core.current.wakeup_armed = true;
 
         Some(envelope)
+    }
+
+    /// Puts back a message that was received after the actor was told to restart. Its sender may
+    /// have done so since the flags were checked, and then expects the new instance to handle it.
+    #[cold]
+    fn leave_for_next_instance(&mut self, envelope: Envelope<A::Msg>) {
+        self.typed.ctx.batch.push_front(envelope);
     }
 
     #[inline(never)]
@@ -289,6 +324,10 @@ impl<A: Actor> ActorTask<A> {
         self.start_sampling();
 
         Poll::Ready(match received {
+            Received::Message(envelope) if self.typed.ctx.cell.header.has_flag(flag::RESTART) => {
+                self.leave_for_next_instance(envelope);
+                MailboxPoll::Retry
+            }
             Received::Message(envelope) => {
                 self.typed.ctx.cell.header.stats.dequeued.record_started();
                 MailboxPoll::Message(envelope)
@@ -443,6 +482,12 @@ impl<'a> Lifecycle<'a> {
             return Err(Exit::Escalated(failure));
         }
 
+        // A stopping actor that is not stuck in a handler gains nothing from a new instance.
+        let is_told_to_restart = header.clear_flags(flag::RESTART) != 0;
+        if is_told_to_restart && !header.has_flag(flag::STOP) {
+            return Err(Exit::Restarted { forced: false });
+        }
+
         let origin = &self.core.cell.header().environment.origin;
         let is_used_up = self.core.current.time_slice.record_message(origin);
         if is_used_up {
@@ -458,8 +503,8 @@ impl<'a> Lifecycle<'a> {
         self.core.current.recorder.start_handler("signal");
         let hook = self.actor.signal(signal).ok_or(Exit::Killed)?;
         let result = interruptible(self.core, hook).await;
-        self.core.current.recorder.end_handler();
         check_hook_result(&*self.core.cell, result)?;
+        self.core.current.recorder.end_handler();
 
         if self.actor.self_stop() == Some(SelfStop::Immediate) {
             return Err(Exit::Finished);
@@ -565,13 +610,20 @@ fn check_hook_result(
     match result {
         Ok(Ok(())) => Ok(()),
         Ok(Err(failure)) => Err(Exit::Failed(failure)),
-        Err(Interrupt::Killed) => Err(Exit::Killed),
-        Err(Interrupt::Halted) => Err(match take_escalated_failure(cell) {
-            // The grace period was started by an escalation, not by a group restart.
-            Some(failure) => Exit::Escalated(failure),
-            None => Exit::Halted { forced: true },
-        }),
+        Err(interrupt) => Err(Exit::after(interrupt, cell)),
     }
+}
+
+/// Returns the failure of an actor whose running handler has exceeded its time limit.
+fn timeout_failure(header: &CellHeader) -> Failure {
+    let timer = header.handler_timer().expect("only a limit times out");
+    let handler = header.activity.running_handler();
+    let name = handler.expect("the handler has not ended yet").name;
+
+    Failure::message(format!(
+        "the handler `{name}` did not finish within its `handler_timeout` of {:?}",
+        timer.limit
+    ))
 }
 
 /// Clears the flags that ask for passivation, and returns the most urgent request among them.
@@ -585,7 +637,7 @@ fn take_passivation_request(header: &CellHeader) -> Option<Passivation> {
 }
 
 /// Takes the child failure that was escalated to this actor, if any.
-pub(super) fn take_escalated_failure(cell: &dyn AnyCell) -> Option<Failure> {
+fn take_escalated_failure(cell: &dyn AnyCell) -> Option<Failure> {
     cell.header()
         .with_children(|children| children.escalated.take())
         .flatten()
@@ -611,6 +663,7 @@ pub(super) struct CurrentMessage {
     pub(super) wakeup_armed: bool,
     /// Whether the handler has returned `Pending` at least once.
     pub(super) has_suspended: bool,
+    pub(super) hook: HookKind,
     /// Whether each message gets a span. Copied from the cell, whose memory senders write to.
     traced: bool,
 }
@@ -625,6 +678,7 @@ impl CurrentMessage {
             time_slice: TimeSlice::default(),
             wakeup_armed: false,
             has_suspended: false,
+            hook: HookKind::Handler,
             traced,
         }
     }

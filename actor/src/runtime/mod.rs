@@ -6,6 +6,7 @@
 mod dedicated_thread;
 mod erased_actor;
 mod factory;
+mod internal_actors;
 mod interrupt;
 mod message_loop;
 mod pool_worker;

@@ -29,11 +29,11 @@ fn size_of_task<T, F, L>(_run: impl FnOnce(T, F) -> L) -> usize {
 
 /// The limits are those of glibc's size classes: 8 bytes less than a multiple of 16.
 #[test]
-fn task_and_cell_of_a_small_actor_fit_in_624_bytes() {
+fn task_and_cell_of_a_small_actor_fit_in_640_bytes() {
     let task = size_of_task(ActorTask::<Small>::run::<fn() -> Small>);
     // Most factories are smaller than this function pointer.
     let task = task - size_of::<fn() -> Small>();
     assert!(task <= 304 - 8, "the future has {task} bytes");
     let cell = size_of::<ActorCell<Add>>() + 2 * size_of::<usize>();
-    assert!(cell <= 320 - 8, "the cell has {cell} bytes with its counts");
+    assert!(cell <= 336 - 8, "the cell has {cell} bytes with its counts");
 }

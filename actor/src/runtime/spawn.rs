@@ -1,5 +1,6 @@
 //! Spawns an actor as a child of another actor or of the system's root.
 
+use std::any::type_name;
 use std::fmt;
 use std::future::{Future, IntoFuture};
 use std::io;
@@ -19,6 +20,7 @@ use tokio::task::coop;
 
 use super::dedicated_thread::run_on_thread;
 use super::factory::{AsyncFactory, Factory, Instance, ReusableFactory, ValueFactory};
+use super::internal_actors::is_internal;
 use super::task::{ActorTask, FirstStart};
 use crate::behavior::{Actor, BlockingActor, Context, has_started_hook, hooks_of};
 use crate::config_error::ConfigError;
@@ -28,7 +30,7 @@ use crate::mailbox::{MailboxConfig, MailboxPolicy};
 use crate::refs::{ActorRef, AnyActor, current_actor};
 use crate::supervision::{Backoff, Intensity, RestartType, Strategy};
 use crate::tree::{
-    ActorCell, ActorSettings, AnyCell, CellHeader, ChildSpec, Children, Hooks, flag,
+    ActorCell, ActorSettings, AnyCell, CellHeader, ChildSpec, Children, HandlerTimer, Hooks, flag,
 };
 use crate::watchdog::{Activity, BlockingCheck};
 
@@ -121,8 +123,9 @@ pub(crate) fn spawn_child<'a, A: Actor, F: Factory<A>>(
     name: String,
     factory: F,
 ) -> Spawn<'a, A, F> {
+    let hooks = hooks_of::<A>();
     Spawn {
-        options: SpawnOptions::new(parent, strategy, name.into(), hooks_of::<A>()),
+        options: SpawnOptions::new(parent, strategy, name.into(), hooks, type_name::<A>()),
         factory,
         build_policy: None,
         scope: std::marker::PhantomData,
@@ -253,6 +256,39 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
     /// thread.
     pub fn slow_handler_threshold(mut self, threshold: Duration) -> Self {
         self.options.settings().slow_handler_threshold = Some(threshold);
+        self
+    }
+
+    /// Limits how long the handler of a message or a signal may run. Default: no limit, because
+    /// only you know how long a handler may take, and a restart loses the actor's state.
+    ///
+    /// A handler that exceeds `limit` is dropped at its await point, and the actor fails as after a
+    /// panic: it is never resumed, and its stop hooks do not run. The message becomes a dead
+    /// letter, and its ask returns [`AskError::Failed`](crate::AskError::Failed).
+    ///
+    /// The time counts from when the handler first has to wait. Code that blocks its thread cannot
+    /// be interrupted. The limit does not apply to the factory, `started` or the stop hooks.
+    ///
+    /// ```
+    /// # use greenroom::prelude::*;
+    /// # use std::time::Duration;
+    /// # #[derive(Default)] struct Room;
+    /// # #[actor] impl Room {}
+    /// # async fn demo(system: System) -> Result<(), SpawnError> {
+    /// let room = system
+    ///     .spawn("room", Room::default)
+    ///     .handler_timeout(Duration::from_secs(30))
+    ///     .await?;
+    /// # let _ = room; Ok(()) }
+    /// ```
+    pub fn handler_timeout(mut self, limit: Duration) -> Self {
+        self.options.settings().handler_timer = Some(HandlerTimer::new(limit));
+        self
+    }
+
+    /// Lists this supervisor as Greenroom's own or the user's, as its children of type `B` are.
+    pub(crate) fn on_behalf_of<B: Actor>(mut self) -> Self {
+        self.options.spec.is_internal = is_internal(type_name::<B>());
         self
     }
 
@@ -388,9 +424,11 @@ impl SpawnOptions {
         strategy: fn() -> Strategy,
         name: SmolStr,
         hooks: Hooks,
+        actor_type: &str,
     ) -> Self {
         let spec = ChildSpec {
             traced: parent.header().environment.tracer.is_enabled(),
+            is_internal: is_internal(actor_type),
             hooks,
             ..ChildSpec::default()
         };
@@ -487,7 +525,7 @@ fn new_task<A: Actor>(
 ) -> BoxFuture<'static, ()> {
     let scope = PollScope::new(cell.to_any_cell(), placement);
     Box::pin(WithCurrentActor {
-        future: ActorTask::new(Arc::clone(cell), start, &scope.activity).run(factory),
+        future: ActorTask::new(Arc::clone(cell), start).run(factory),
         scope,
     })
 }
@@ -636,8 +674,11 @@ impl PollScope {
             BlockingCheck::Timed
         };
 
+        let activity = Arc::clone(&cell.header().activity);
+        activity.monitor(Arc::clone(&cell) as _, check);
+
         Self {
-            activity: Activity::new(Arc::clone(&cell) as _, check),
+            activity,
             actor: Some(cell),
         }
     }

@@ -19,7 +19,7 @@ use futures::FutureExt;
 use greenroom_resilience::logging;
 
 use super::erased_actor::StopHook;
-use super::interrupt::{Interrupt, interruptible};
+use super::interrupt::{HookKind, Interrupt, interruptible};
 use super::message_loop::{CONTROL_FLAGS, Exit, LoopEvent};
 use super::task::Lifecycle;
 use crate::behavior::SelfStop;
@@ -224,7 +224,8 @@ impl Lifecycle<'_> {
     /// learns of the exit, so that a shutdown that its caller then starts does not report it.
     pub(super) fn record_hooks_skipped_by(&self, exit: &Exit) {
         let is_trusted = match exit {
-            Exit::Killed | Exit::Halted { forced: true } => false,
+            Exit::Killed | Exit::TimedOut(_) => false,
+            Exit::Halted { forced } | Exit::Restarted { forced } => !forced,
             Exit::Failed(failure) => !failure.is_panic(),
             _ => true,
         };
@@ -251,13 +252,18 @@ impl Lifecycle<'_> {
     /// Runs `hook`, and reports it unless it succeeds. Returns an error if it panicked or was
     /// interrupted, after which the instance's state cannot be trusted.
     async fn run_stop_hook(&mut self, hook: StopHook, reason: StopReason) -> Result<(), Exit> {
-        self.core.current.recorder.set_name(hook.name());
+        self.core.current.recorder.start_unreported(hook.name());
+        self.core.current.hook = HookKind::Stop;
         let run = async {
             let future = self.actor.stop_hook(hook, reason);
             interruptible(self.core, future.ok_or(Interrupt::Killed)?).await
         };
 
-        let (failure, result) = match AssertUnwindSafe(run).catch_unwind().await {
+        let outcome = AssertUnwindSafe(run).catch_unwind().await;
+        self.core.current.recorder.end_handler();
+        self.core.current.hook = HookKind::Handler;
+
+        let (failure, result) = match outcome {
             Ok(Ok(Ok(()))) => return Ok(()),
             Ok(Ok(Err(failure))) => (Some(failure), Ok(())),
             Ok(Err(_interrupt)) => (None, Err(Exit::Killed)),

@@ -21,8 +21,8 @@ use greenroom_resilience::logging;
 
 use super::erased_actor::{ErasedActor, TypedState};
 use super::factory::{Construction, Factory, Instance};
-use super::interrupt::{Interrupt, interruptible};
-use super::message_loop::{CurrentMessage, Exit, take_escalated_failure};
+use super::interrupt::{HookKind, Interrupt, interruptible};
+use super::message_loop::{CurrentMessage, Exit};
 use super::stop::StopHooks;
 use crate::behavior::{Actor, Context, SelfStop, Tasks};
 use crate::dead_letters::DeadLetterReason;
@@ -37,7 +37,7 @@ use crate::tree::{
     ActorCell, ActorState, AnyCell, ChildEventKind, Command, ControlEvent, Sampler, finalize, flag,
     group_restart_terminates, notify_parent, stop_children, wait_for_command,
 };
-use crate::watchdog::{Activity, ActivityRecorder};
+use crate::watchdog::ActivityRecorder;
 
 /// The action to take after an instance has exited.
 enum AfterExit {
@@ -110,11 +110,7 @@ pub(super) struct Lifecycle<'a> {
 }
 
 impl<A: Actor> ActorTask<A> {
-    pub(super) fn new(
-        cell: Arc<ActorCell<A::Msg>>,
-        start: FirstStart<A>,
-        activity: &Arc<Activity>,
-    ) -> Self {
+    pub(super) fn new(cell: Arc<ActorCell<A::Msg>>, start: FirstStart<A>) -> Self {
         let (state, ready, instance) = match start {
             FirstStart::Reported(ready) => (ActorState::Starting, Some(ready), None),
             FirstStart::Supervised => (ActorState::Starting, None, None),
@@ -124,7 +120,7 @@ impl<A: Actor> ActorTask<A> {
         cell.header.stats.set_state(state);
 
         Self {
-            core: TaskCore::new(cell.to_any_cell(), ready, activity),
+            core: TaskCore::new(cell.to_any_cell(), ready),
             typed: TypedState {
                 ctx: Context::new(cell),
                 instance,
@@ -199,8 +195,8 @@ impl<A: Actor> ActorTask<A> {
 }
 
 impl TaskCore {
-    fn new(cell: Arc<dyn AnyCell>, ready: Option<ReadySender>, activity: &Arc<Activity>) -> Self {
-        let recorder = ActivityRecorder::new(Arc::clone(activity));
+    fn new(cell: Arc<dyn AnyCell>, ready: Option<ReadySender>) -> Self {
+        let recorder = ActivityRecorder::new(Arc::clone(&cell.header().activity));
         Self {
             current: CurrentMessage::new(cell.header().traced, recorder),
             cell,
@@ -221,8 +217,18 @@ impl TaskCore {
             header.clear_flags(flag::PASSIVATION);
         }
 
+        // The new instance fulfills every request to restart so far.
+        header.clear_flags(flag::RESTART);
         header.stats.set_state(ActorState::Starting);
-        self.current.recorder.set_name("started");
+        self.current.hook = HookKind::Start;
+
+        // The watchdog reports only a start that nobody waits for. The spawner, or the sender of
+        // the message that activates the actor, sees for itself that the start hangs.
+        if self.ready.is_none() && !was_passivated {
+            self.current.recorder.start_handler("started");
+        } else {
+            self.current.recorder.start_unreported("started");
+        }
 
         let construction = catch_panic(factory)?;
         Ok(Created {
@@ -275,12 +281,6 @@ impl<'a> Lifecycle<'a> {
             construction,
         } = created;
 
-        // The watchdog times only a start that nobody waits for. The spawner, or the sender of the
-        // message that activates the actor, sees for itself that the start hangs.
-        if self.core.ready.is_none() && !was_passivated {
-            self.core.current.recorder.start_handler("started");
-        }
-
         // A single future, so that user futures are also created and dropped inside `catch_unwind`.
         let started = async {
             if let Some(construction) = construction {
@@ -297,18 +297,17 @@ impl<'a> Lifecycle<'a> {
         match AssertUnwindSafe(started).catch_unwind().await {
             Ok(Ok(Ok(()))) => {}
             Ok(Ok(Err(failure))) => return Err(Exit::StartFailed(failure)),
-            Ok(Err(Interrupt::Killed)) => return Err(Exit::Killed),
-            Ok(Err(Interrupt::Halted)) => {
-                // The grace period was started either by an escalation or by a group restart.
-                return Err(match take_escalated_failure(&*self.core.cell) {
-                    Some(failure) => Exit::StartFailed(failure),
-                    None => Exit::Halted { forced: true },
+            Ok(Err(interrupt)) => {
+                return Err(match Exit::after(interrupt, &*self.core.cell) {
+                    Exit::Escalated(failure) => Exit::StartFailed(failure),
+                    exit => exit,
                 });
             }
             Err(payload) => return Err(Exit::StartFailed(Failure::from_panic(payload))),
         }
 
         self.core.current.recorder.end_handler();
+        self.core.current.hook = HookKind::Handler;
         if let Some(ready) = self.core.ready.take() {
             drop(ready.send(Ok(())));
         }
@@ -357,9 +356,9 @@ impl<'a> Lifecycle<'a> {
 
     /// Handles `exit`, consulting the supervisor if necessary, and returns what to do next.
     async fn resolve_exit(&mut self, exit: Exit) -> AfterExit {
-        // If a group restart interrupts the first start, the spawner waits for the next instance.
-        let is_halted = matches!(exit, Exit::Halted { .. });
-        if !is_halted && let Some(ready) = self.core.ready.take() {
+        // If a restart interrupts the first start, the spawner waits for the next instance.
+        let is_restart = matches!(exit, Exit::Halted { .. } | Exit::Restarted { .. });
+        if !is_restart && let Some(ready) = self.core.ready.take() {
             return self.handle_failed_first_start(exit, ready).await;
         }
 
@@ -389,6 +388,10 @@ impl<'a> Lifecycle<'a> {
                 };
                 self.record_and_report_failure(failure, health, hooks).await
             }
+            Exit::TimedOut(failure) => {
+                self.record_and_report_failure(failure, InstanceHealth::Poisoned, StopHooks::Skip)
+                    .await
+            }
             Exit::StartFailed(failure) => {
                 let health = if self.core.cell.header().has_flag(flag::RECOVERING) {
                     InstanceHealth::RestartFailed
@@ -409,7 +412,22 @@ impl<'a> Lifecycle<'a> {
             }
             Exit::Halted { forced: false } => self.join_group_restart(StopHooks::Run).await,
             Exit::Halted { forced: true } => self.join_group_restart(StopHooks::Skip).await,
+            Exit::Restarted { forced: false } => {
+                self.request_restart(StopReason::Stopped, StopHooks::Run)
+                    .await
+            }
+            Exit::Restarted { forced: true } => {
+                self.request_restart(StopReason::Killed, StopHooks::Skip)
+                    .await
+            }
         }
+    }
+
+    /// Passes a request to restart on to the supervisor, which may restart siblings too.
+    async fn request_restart(&mut self, stop_reason: StopReason, hooks: StopHooks) -> AfterExit {
+        let cause = Failure::message("the actor was told to restart");
+        self.report_failure(cause, stop_reason, InstanceHealth::ToldToRestart, hooks)
+            .await
     }
 
     /// Returns why an actor terminates whose stop grace period has expired between two messages.
@@ -549,8 +567,11 @@ impl<'a> Lifecycle<'a> {
             ControlEvent::Halt => RestartWait::Supervisor,
         };
 
-        header.set_flags(flag::RECOVERING);
-        header.set_failure(Some(failure));
+        if health != InstanceHealth::ToldToRestart {
+            header.set_flags(flag::RECOVERING);
+            header.set_failure(Some(failure));
+        }
+
         let is_halted = self.stop_instance(&stop_reason, hooks).await;
 
         let wait = if is_halted {
@@ -631,7 +652,10 @@ impl<'a> Lifecycle<'a> {
     fn fail_current_message(&mut self, exit: &Exit) {
         self.core.current.recorder.end_handler();
         let (status, reason) = match exit {
-            Exit::Failed(failure) | Exit::StartFailed(failure) | Exit::Escalated(failure) => (
+            Exit::Failed(failure)
+            | Exit::TimedOut(failure)
+            | Exit::StartFailed(failure)
+            | Exit::Escalated(failure) => (
                 HandlerStatus::Failed(failure.clone()),
                 DeadLetterReason::Failed(failure.clone()),
             ),
@@ -640,7 +664,8 @@ impl<'a> Lifecycle<'a> {
             | Exit::Finished
             | Exit::Passivated
             | Exit::Killed
-            | Exit::Halted { .. } => (HandlerStatus::Killed, DeadLetterReason::Killed),
+            | Exit::Halted { .. }
+            | Exit::Restarted { .. } => (HandlerStatus::Killed, DeadLetterReason::Killed),
         };
 
         if let Some(span) = self.core.current.span.take()
@@ -678,6 +703,10 @@ impl<'a> Lifecycle<'a> {
         header.set_flags(flag::ENDED);
         if header.has_flag(flag::RECOVERING) {
             header.set_failure(None);
+        }
+
+        if let Some(timer) = header.handler_timer() {
+            timer.cancel(&header.environment.timer_driver);
         }
 
         let is_first = finalize(&*self.core.cell, reason);

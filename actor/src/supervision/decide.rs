@@ -46,10 +46,12 @@ pub(crate) enum InstanceHealth {
     Resumable,
     /// The instance cannot continue, but its `stopped` hook can run.
     Stoppable,
-    /// The instance panicked or did not start, so no hook may run.
+    /// The instance panicked, timed out or did not start, so no hook may run.
     Poisoned,
     /// Like `Poisoned`, for an instance that was to replace a failed one and did not start.
     RestartFailed,
+    /// The instance has not failed, but its actor was told to restart.
+    ToldToRestart,
 }
 
 impl InstanceHealth {

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use greenroom_resilience::logging;
+
 use super::cell_header::{CellHeader, Watchers, flag};
 use super::insiders::is_insider;
 use super::stop_timer;
@@ -23,6 +25,7 @@ use crate::refs::{
     ActorRef, AnyActor, Branch, Deliver, Undelivered, WaitTarget, Watcher, WatcherId,
 };
 use crate::signal::{Signal, StopReason, Terminated};
+use crate::supervision::RestartType;
 use crate::time::TimerCallback;
 use crate::watchdog::{Monitored, Watchdog};
 
@@ -283,6 +286,10 @@ impl<M: Send + 'static> AnyActor for ActorCell<M> {
 
     fn kill(self: Arc<Self>) {
         kill(&(self as _));
+    }
+
+    fn restart(self: Arc<Self>) {
+        restart(&*self);
     }
 
     fn is_stopped(&self) -> bool {
@@ -661,6 +668,20 @@ fn kill(cell: &Arc<dyn AnyCell>) {
         termination::start_grace_period(cell, StopStage::Killing, flag::KILL);
     }
     cell.close_mailbox();
+}
+
+fn restart(cell: &dyn AnyCell) {
+    let header = cell.header();
+    if header.restart == RestartType::Temporary {
+        logging::warn!(
+            actor = %header.path(),
+            "a temporary actor was told to restart, but gets no new instance; use `kill` to end it"
+        );
+        return;
+    }
+
+    header.set_flags(flag::RESTART);
+    cell.wake();
 }
 
 fn add_wait_target(cell: &dyn AnyCell, target: Arc<WaitTarget>) {

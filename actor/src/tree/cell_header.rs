@@ -13,6 +13,7 @@ use smol_str::SmolStr;
 use super::cell::AnyCell;
 use super::children::Children;
 use super::command::{ChildEvent, Command};
+use super::handler_timer::HandlerTimer;
 use super::insiders::AwaitedAncestor;
 use super::stats::ActorStats;
 use super::stop_timer::StopTimer;
@@ -26,6 +27,7 @@ use crate::signal::{StopReason, Terminated};
 use crate::supervision::{RestartSettings, RestartType};
 use crate::sync::Mutex;
 use crate::time::TimerId;
+use crate::watchdog::Activity;
 
 /// Control flags, which the message loop reads without taking a lock.
 pub(crate) mod flag {
@@ -80,13 +82,15 @@ pub(crate) mod flag {
     pub(crate) const AWAITS_ANCESTOR: u32 = 1 << 23;
     /// The instance is being stopped, with its descendants, to passivate the actor.
     pub(crate) const PASSIVATING: u32 = 1 << 24;
+    /// The actor was told to restart: stop the current instance at its next await point.
+    pub(crate) const RESTART: u32 = 1 << 25;
 
     /// Any request to passivate.
     pub(crate) const PASSIVATION: u32 = PASSIVATE | EVICT | MOVE;
 }
 
 /// The options that an actor was spawned with.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct ChildSpec {
     pub(crate) restart: RestartType,
     /// Whether each message gets a tracing span.
@@ -94,6 +98,8 @@ pub(crate) struct ChildSpec {
     /// Whether the actor's name is its key, which is user data.
     pub(crate) is_keyed: bool,
     pub(crate) is_value: bool,
+    /// Whether the actor's type is one of those that do Greenroom's own work.
+    pub(crate) is_internal: bool,
     pub(crate) hooks: Hooks,
     pub(crate) settings: Option<Box<ActorSettings>>,
 }
@@ -107,10 +113,11 @@ pub(crate) struct Hooks {
 }
 
 /// The options that few actors have. `None` stands for the setting of the system or the supervisor.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct ActorSettings {
     pub(crate) stop_grace: Option<Duration>,
     pub(crate) slow_handler_threshold: Option<Duration>,
+    pub(crate) handler_timer: Option<HandlerTimer>,
     pub(crate) max_timers: Option<usize>,
     pub(crate) max_tasks: Option<usize>,
     pub(crate) restarts: RestartSettings,
@@ -128,11 +135,14 @@ pub(crate) struct CellHeader {
     pub(crate) is_keyed: bool,
     /// Whether the actor was spawned from a value.
     pub(crate) is_value: bool,
+    /// Whether the actor's type is one of those that do Greenroom's own work.
+    pub(crate) is_internal: bool,
     pub(crate) hooks: Hooks,
     pub(crate) restart: RestartType,
     pub(crate) id: ActorId,
     pub(crate) name: SmolStr,
     pub(crate) parent: Option<Arc<dyn AnyCell>>,
+    pub(crate) activity: Arc<Activity>,
     links: OnceBox<Links>,
     pub(crate) environment: Arc<Environment>,
     flags: AtomicU32,
@@ -247,11 +257,13 @@ impl CellHeader {
             id: environment.next_id(),
             name,
             parent,
+            activity: Activity::new(),
             environment,
             restart: spec.restart,
             traced: spec.traced,
             is_keyed: spec.is_keyed,
             is_value: spec.is_value,
+            is_internal: spec.is_internal,
             hooks: spec.hooks,
             stats: ActorStats::default(),
             flags: AtomicU32::new(0),
@@ -288,6 +300,11 @@ impl CellHeader {
     pub(crate) fn stop_grace(&self) -> Duration {
         let own = self.settings().and_then(|settings| settings.stop_grace);
         own.unwrap_or(self.environment.stop_grace)
+    }
+
+    /// Returns the timer for the actor's limit on the time of a handler, if it has such a limit.
+    pub(crate) fn handler_timer(&self) -> Option<&HandlerTimer> {
+        self.settings()?.handler_timer.as_ref()
     }
 
     pub(crate) fn max_timers(&self) -> usize {

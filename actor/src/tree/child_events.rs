@@ -155,6 +155,11 @@ fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &Pend
         return;
     };
 
+    if pending.health == InstanceHealth::ToldToRestart {
+        grant_restart(parent, child, pending, strategy.scope());
+        return;
+    }
+
     let (directive, event) = if header.restart == RestartType::Temporary {
         (Directive::Stop, "a temporary child failed")
     } else {
@@ -184,20 +189,45 @@ fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &Pend
             deny_restart(&**child);
             escalate(parent, header, failure.clone());
         }
-        Directive::Restart { delay } => {
-            queue_child_restarted(parent, header, failure);
+        Directive::Restart { delay } => restart(parent, child, failure, strategy.scope(), delay),
+    }
+}
 
-            // Siblings are not restarted for a child that only finishes its work, or while they
-            // are being stopped.
-            let is_stopping =
-                header.has_flag(flag::STOP) || parent.header().has_flag(flag::CLOSING);
-            let scope = strategy.scope();
-            if scope == Scope::OneForOne || is_stopping {
-                send_command(&**child, Command::Restart { delay });
-            } else {
-                restart_group(parent, child, scope, delay);
-            }
-        }
+/// Restarts a child that was told to. The strategy does not decide on that, because it could end
+/// the child with its queued messages. Siblings that depend on the child still restart with it.
+fn grant_restart(
+    parent: &dyn AnyCell,
+    child: &Arc<dyn AnyCell>,
+    pending: &PendingFailure,
+    scope: Scope,
+) {
+    logging::info!(child = %child.header().path(), "a child was told to restart");
+
+    if pending.is_ending {
+        send_command(&**child, Command::Terminate);
+    } else {
+        restart(parent, child, &pending.failure, scope, Duration::ZERO);
+    }
+}
+
+/// Restarts `child` after `delay`, together with the siblings in `scope`.
+fn restart(
+    parent: &dyn AnyCell,
+    child: &Arc<dyn AnyCell>,
+    failure: &Failure,
+    scope: Scope,
+    delay: Duration,
+) {
+    let header = child.header();
+    queue_child_restarted(parent, header, failure);
+
+    // Siblings are not restarted for a child that only finishes its work, or while they are being
+    // stopped.
+    let is_stopping = header.has_flag(flag::STOP) || parent.header().has_flag(flag::CLOSING);
+    if scope == Scope::OneForOne || is_stopping {
+        send_command(&**child, Command::Restart { delay });
+    } else {
+        restart_group(parent, child, scope, delay);
     }
 }
 

@@ -41,7 +41,8 @@ pub(crate) struct ChildEvent {
 
 #[derive(Debug)]
 pub(crate) enum ChildEventKind {
-    /// The child failed, or is permanent and stopped itself, and is waiting for a command.
+    /// The child failed, was told to restart, or is permanent and stopped itself. It is waiting for
+    /// a command.
     Failed {
         failure: Failure,
         health: InstanceHealth,

@@ -6,6 +6,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use greenroom::ActorState;
 use greenroom::prelude::*;
+use greenroom_support::wait::Wait;
 
 /// Spawns children, and sends asks to peers that reply slowly.
 struct TreeActor;
@@ -191,4 +192,88 @@ async fn snapshot_reports_queue_wait_time() {
     assert!(range.contains(&waited), "{waited:?}");
 
     system.shutdown().await.expect("clean shutdown");
+}
+
+/// Hangs in whichever hook it is asked to.
+struct Room {
+    hangs_in: &'static str,
+}
+
+#[actor]
+impl Room {
+    async fn hang_if(&self, hook: &str) {
+        if self.hangs_in == hook {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    #[started]
+    async fn load(&mut self) {
+        self.hang_if("started").await;
+    }
+
+    #[message]
+    async fn save(&mut self) {
+        self.hang_if("Save").await;
+    }
+
+    #[message]
+    fn block(&mut self, release: std::sync::mpsc::Receiver<()>) {
+        _ = release.recv();
+        drop(release);
+    }
+
+    #[stopping]
+    async fn flush(&mut self) {
+        self.hang_if("stopping").await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn snapshot_shows_the_running_handler_and_its_age() {
+    for hook in [Some("started"), Some("Save"), Some("stopping"), None] {
+        let system = System::builder("seen").stop_grace(Duration::MAX).build();
+        let hangs_in = hook.unwrap_or_default();
+        let rooms = system.keyed_actors("rooms", move |_: &u32| Room { hangs_in });
+        let room = rooms.await.unwrap().get(&1).unwrap();
+
+        tokio::time::sleep(Duration::from_secs(7)).await;
+        room.save().await.unwrap();
+        if hook == Some("stopping") {
+            room.stop();
+        }
+
+        // The first is before the watchdog's first sample, and the second after its report.
+        let start = tokio::time::Instant::now();
+        for age in [Duration::from_millis(100), Duration::from_secs(60)] {
+            tokio::time::sleep_until(start + age).await;
+            let snapshot = system.inspect();
+            let info = snapshot.find("/user/rooms/1").unwrap();
+            assert_eq!((info.handler, info.handler_age), (hook, hook.map(|_| age)));
+        }
+
+        let text = system.inspect().to_string();
+        let is_shown = text.contains(&format!("in {hangs_in} for 60.0 s"));
+        assert_eq!(is_shown, hook.is_some(), "{text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn handler_that_blocks_its_thread_ages_too() {
+    let period = Duration::from_millis(10);
+    let system = System::builder("seen").blocked_thread_threshold(2 * period);
+    let system = system.build();
+    let room = system.spawn_blocking_actor("room", || Room { hangs_in: "" });
+    let (_release, released) = std::sync::mpsc::channel();
+    let start = tokio::time::Instant::now();
+    room.await.unwrap().block(released).await.unwrap();
+
+    let has_aged = async || {
+        let snapshot = system.inspect();
+        let info = snapshot.find("/user/room").unwrap();
+        assert!(info.handler_age <= Some(start.elapsed()), "{info:?}");
+        info.handler == Some("Block") && info.handler_age > Some(3 * period)
+    };
+    let wait = Wait::up_to(Duration::from_secs(30)).every(period);
+    wait.until("the handler has aged", has_aged).await;
 }

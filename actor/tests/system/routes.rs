@@ -5,6 +5,7 @@ use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode};
 use greenroom::System;
 use greenroom::prelude::*;
+use greenroom::testkit::run_cluster;
 use serde_json::{Value, json};
 use tower::ServiceExt;
 
@@ -152,6 +153,8 @@ async fn dashboard_shows_a_cycle_among_many_actors_and_keys_only_with_the_token(
     let parent = without_keys["actors"][1]["path"].as_str().expect("a path");
     let cycle = [6, 7].map(|row| format!("{parent}/PlayerMsg#{}", actors[row]["id"]));
     assert_eq!(without_keys["cycles"], json!([cycle]));
+    assert_eq!(without_keys["actors"][3]["handler"], "Rest");
+    assert_eq!(without_keys["actors"][3]["handler_age_ms"], 1_000.0);
     assert!(!get(&system, "/actors").await.1.contains("secret"));
 
     for (routes, token, error) in [
@@ -165,4 +168,41 @@ async fn dashboard_shows_a_cycle_among_many_actors_and_keys_only_with_the_token(
             "{body}"
         );
     }
+}
+
+#[test]
+fn own_actors_are_listed_after_those_of_the_user() {
+    run_cluster(1, async |cluster| {
+        let start = |system: System, node: greenroom::remote::NodeBuilder| async move {
+            (node.start(&system).await.expect("node starts"), system)
+        };
+        let (_node, system) = cluster.start("one", start).await;
+
+        // Greenroom defines the types of their supervisors too.
+        system.pool("pool", 1, || Echo).await.unwrap();
+        let keyed = system.keyed_actors("keyed", |_: &u32| Echo);
+        keyed.await.unwrap();
+
+        let text = system.inspect().to_string();
+        let names: Vec<_> = text
+            .lines()
+            .filter_map(|line| line.trim().split("  ").next())
+            .collect();
+        let of_user = ["user", "pool", "worker-0", "keyed"];
+        let own = ["Greenroom's own actors", "directory-of-one"];
+        assert_eq!(names, [&of_user[..], &own].concat());
+
+        for (query, expected) in [("", 5), ("?max_children=2", 4)] {
+            let (_, body) = send(system.routes_with_keys(), &format!("/actors{query}"), "").await;
+            let list: Value = serde_json::from_str(&body).expect("JSON");
+            let rows = list["actors"].as_array().expect("an array");
+            assert_eq!(rows.len(), expected, "{body}");
+
+            for (index, row) in rows.iter().enumerate() {
+                let is_directory = row["path"] == "/user/directory-of-one";
+                assert_eq!(is_directory, index == 4, "{body}");
+                assert_eq!(row["is_internal"], is_directory, "{body}");
+            }
+        }
+    });
 }

@@ -70,6 +70,8 @@ async fn history_and_cycles_are_shown_by_a_node_that_does_not_know_the_type() {
     })
     .await;
 
+    assert!(cli.ok("actors n2").await.contains("Command ("));
+
     let actors = cli.json("actors n2").await;
     let mut rates = actors["actors"]
         .as_array()

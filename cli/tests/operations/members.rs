@@ -53,7 +53,10 @@ async fn drain_moves_shards_and_leaderships_until_it_is_undone() {
         &["n2 is now the leader", "kv"],
     );
     assert!(led_logs(&cli.json("status n2").await).len() >= 5);
-    assert_contains(&cli.ok("actors n2").await, &["ACTOR", "log-kv-n2"]);
+    let actors = cli.ok("actors n2").await;
+    let (of_user, own) = actors.split_once("GREENROOM'S OWN").expect("two tables");
+    assert_contains(of_user, &["ACTOR", "HANDLER"]);
+    assert_contains(own, &["log-kv-n2"]);
     assert_eq!(
         cli.json("actors --max-depth 0").await["actors"]
             .as_array()

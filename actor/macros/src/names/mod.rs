@@ -24,6 +24,7 @@ pub(crate) const RESERVED: &[&str] = &[
     "mailbox_utilization",
     "path",
     "reliable",
+    "restart_instance",
     "service",
     "sink",
     "stop",

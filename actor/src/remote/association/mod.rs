@@ -14,7 +14,7 @@ pub(super) mod outbound_asks;
 pub(super) mod ref_counting;
 pub(super) mod wire_reply;
 
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU16, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
@@ -87,6 +87,8 @@ pub(super) struct Association {
     commands: UnboundedSender<LinkCommand>,
     /// The peer process with which the session was last established.
     pub(super) peer_instance: Mutex<Option<Instance>>,
+    /// The version of the protocol in that session.
+    pub(super) protocol_version: AtomicU16,
     /// Since when the link has waited for an acknowledgment, in microseconds of the system's
     /// uptime, or `u64::MAX`.
     pub(super) waiting_since_micros: AtomicU64,
@@ -120,6 +122,7 @@ impl Association {
             config,
             commands,
             peer_instance: Mutex::default(),
+            protocol_version: AtomicU16::new(0),
             waiting_since_micros: AtomicU64::new(u64::MAX),
             exports: Mutex::new(ExportTable::new(seed)),
             outbound_asks: OutboundAsks::new(environment.random()),
@@ -277,8 +280,8 @@ impl Association {
         }
     }
 
-    /// Stops or kills an exported actor if the peer is trusted. A graceful stop takes effect after
-    /// the messages received before it; a kill takes effect immediately.
+    /// Stops, kills or restarts an exported actor if the peer is trusted. A graceful stop takes
+    /// effect after the messages received before it; the others take effect immediately.
     fn handle_stop(&self, export_id: &ExportId, mode: StopMode) {
         let queue = self.exports.lock().queue(export_id);
 
@@ -294,7 +297,7 @@ impl Association {
         };
 
         match mode {
-            StopMode::Kill => queue.stop(mode),
+            StopMode::Kill | StopMode::Restart => queue.stop(mode),
             StopMode::Graceful => {
                 let target = Arc::clone(&queue);
                 queue.hold_barrier(&DropBarrier::new(move || target.stop(mode)));

@@ -437,6 +437,8 @@ impl Link {
         let state = match event {
             Event::Established { peer, .. } => {
                 self.peer_generation = Some(peer.generation);
+                let version = &self.association.protocol_version;
+                version.store(peer.version, Ordering::Relaxed);
                 *self.association.peer_instance.lock() = self
                     .connection
                     .as_ref()

@@ -35,7 +35,7 @@ use crate::shutdown_hooks::ShutdownPhase;
 use crate::sync::Mutex;
 use crate::system::System;
 
-/// The range of wire protocol versions that this release supports. Both have the same frames.
+/// The range of wire protocol versions that this release supports.
 const PROTOCOL_VERSIONS: ProtocolVersions = ProtocolVersions {
     oldest: 1,
     newest: 2,
@@ -155,9 +155,10 @@ impl NodeBuilder {
     /// Sets which peers are trusted; `is_trusted` receives the peer's name. Default: none, so peers
     /// can only send messages.
     ///
-    /// A trusted peer may [stop](crate::ActorRef::stop) or kill local actors to which it has
-    /// references, and [spawn](super::Peer::spawn) actors of [registered](Node::register_spawnable)
-    /// types. Only certificates tie a name to one node. With a secret, a peer can claim any name.
+    /// A trusted peer may [stop](crate::ActorRef::stop), kill or restart local actors to which it
+    /// has references, and [spawn](super::Peer::spawn) actors of
+    /// [registered](Node::register_spawnable) types. Only certificates tie a name to one node. With
+    /// a secret, a peer can claim any name.
     pub fn trusted_peers(
         mut self,
         is_trusted: impl Fn(&str) -> bool + Send + Sync + 'static,

@@ -464,6 +464,13 @@ impl<M: RemoteMessage> AnyActor for Shared<M> {
         }
     }
 
+    fn restart(self: Arc<Self>) {
+        let actor = self.state.lock().actor();
+        if let Some(actor) = actor {
+            actor.restart();
+        }
+    }
+
     fn is_stopped(&self) -> bool {
         self.state.lock().is_closed()
     }

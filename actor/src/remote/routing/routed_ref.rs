@@ -275,6 +275,10 @@ impl<M: RemoteMessage> AnyActor for RoutedRef<M> {
         self.send_stop(StopMode::Kill);
     }
 
+    fn restart(self: Arc<Self>) {
+        self.send_stop(StopMode::Restart);
+    }
+
     fn is_stopped(&self) -> bool {
         self.router.is_closed()
     }

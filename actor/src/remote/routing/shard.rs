@@ -468,6 +468,7 @@ impl Host {
             Routed::Stop(key, mode) => match (router.cell(&key), mode) {
                 (Some(actor), StopMode::Graceful) => actor.stop(),
                 (Some(actor), StopMode::Kill) => actor.kill(),
+                (Some(actor), StopMode::Restart) => actor.restart(),
                 (None, _) => {}
             },
             Routed::Ping(reply) => reply.send(()),

@@ -10,6 +10,8 @@ pub(in crate::remote) struct PeerInfo {
     pub(super) name: NodeName,
     pub(in crate::remote) generation: NodeGeneration,
     pub(super) association_id: u64,
+    /// The newest version of the protocol that both nodes support.
+    pub(in crate::remote) version: u16,
 }
 
 /// An input to a session.

@@ -555,6 +555,7 @@ impl<P: SessionPacket> Session<P> {
             return;
         }
 
+        let version = self.identity.versions.negotiate(hello.identity.versions);
         let NodeIdentity {
             name, generation, ..
         } = hello.identity;
@@ -562,6 +563,7 @@ impl<P: SessionPacket> Session<P> {
             name,
             generation,
             association_id: hello.association_id,
+            version: version.expect("compatible nodes have a version in common"),
         };
 
         let is_known = self.peer.as_ref() == Some(&peer);

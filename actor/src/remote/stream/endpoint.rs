@@ -205,6 +205,8 @@ impl<M: Send + 'static> AnyActor for Endpoint<M> {
 
     fn kill(self: Arc<Self>) {}
 
+    fn restart(self: Arc<Self>) {}
+
     fn is_stopped(&self) -> bool {
         false
     }

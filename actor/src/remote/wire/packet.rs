@@ -106,7 +106,7 @@ pub(in crate::remote) enum Header {
     Release(ExportId, ReleaseCounts),
     /// Carries a leading part of the body of the next packet for this destination.
     Fragment(Destination),
-    /// Requests that this actor be stopped or killed.
+    /// Requests that this actor be stopped, killed or restarted.
     Stop(ExportId, StopMode),
     /// Tells the peer that a message it sent was not fully decoded. The body holds the error and
     /// the affected reply IDs and actor references, so that the peer can fail those asks and undo
@@ -120,6 +120,13 @@ pub(in crate::remote) enum StopMode {
     /// Stop after handling the queued messages.
     Graceful,
     Kill,
+    /// Replace the instance, and keep the actor.
+    Restart,
+}
+
+impl StopMode {
+    /// The first version of the protocol that has [`Restart`](Self::Restart).
+    pub(in crate::remote) const RESTART_SINCE: u16 = 2;
 }
 
 /// The counts that a node reports to a remote actor's node when it drops its last reference to that

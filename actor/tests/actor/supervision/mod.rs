@@ -13,4 +13,5 @@ mod order;
 mod random_trees;
 mod restart_types;
 mod signals;
+mod stuck_handlers;
 mod top_level;

@@ -161,6 +161,7 @@ async fn check_embedded_dashboard(browser: &WebDriver) -> WebDriverResult<()> {
         ("#participants", "wallet-node-2"),
         ("#breakers", "bank"),
         ("#actors", "GatewayMsg"),
+        ("#internal-actors", "DriverMsg"),
     ] {
         wait_for_text(browser, selector, text).await?;
     }

@@ -288,6 +288,7 @@ async fn check_system(browser: &WebDriver) -> TestResult {
         let cell = |row, column| format!("#actors tr:nth-child({row}) td:nth-child({column})");
         wait_for_text(browser, &cell(3, 3), "1").await?;
         wait_for_text(browser, &cell(3, 7), "✗ /user/stock (cycle)").await?;
+        wait_for_text(browser, &cell(3, 8), "Relay (").await?;
         wait_for_text(browser, &cell(5, 6), "1").await?;
 
         let rate = browser

@@ -178,6 +178,20 @@ async fn stopping_task_and_singleton_can_call_the_singletons_started_before_them
 }
 
 #[tokio::test(start_paused = true)]
+async fn snapshot_lists_a_singleton_apart_from_the_actors_of_its_node() {
+    let world = Arc::<World>::default();
+    let nodes = Deployment::default().start_all(&VOTERS).await;
+    let schedulers = join_all(nodes.iter().map(|node| start_scheduler(node, &world))).await;
+    let host = schedulers[0].host().await.unwrap();
+
+    let snapshot = nodes[host - 1].system().inspect();
+    for actor in &snapshot.actors[1..] {
+        let is_of_user = actor.path.as_str().starts_with("/user/singleton-scheduler");
+        assert_eq!(actor.is_internal, !is_of_user, "{snapshot}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 #[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn failing_singleton_is_restarted_and_reported_and_stops_no_node() {
     let world = Arc::<World>::default();

@@ -1,5 +1,7 @@
 //! What the actors of a random tree report to the model.
 
+use std::time::Duration;
+
 use greenroom::supervision::OnFailure;
 
 /// The number of an actor, in spawn order. The root is 0.
@@ -20,6 +22,10 @@ pub(super) enum Event {
     Started,
     /// A hook other than `stopped` failed.
     Failed { is_panic: bool },
+    /// A handler that hung was dropped after this time.
+    Interrupted(Duration),
+    /// The test told the actor to restart, while all actors were waiting.
+    ToldToRestart,
     /// The instance was dropped.
     Dropped,
     /// The actor's `on_failure` function chose `action` for a failure that began at `origin`.

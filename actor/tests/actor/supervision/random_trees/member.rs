@@ -1,6 +1,7 @@
 //! The actors of a random tree, which call and watch each other, and fail in every hook.
 
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 
@@ -53,7 +54,14 @@ impl World {
         live.get(index).map(|(id, actor)| (**id, (*actor).clone()))
     }
 
-    fn record(&mut self, id: Id, event: Event) {
+    /// Returns a message on which the actor `id` hangs, unless nothing could free it.
+    pub(super) fn hang_message(&self, id: Id) -> Option<Msg> {
+        let node = &self.tree[self.nodes[id]];
+        let can_be_freed = !node.is_temporary || node.handler_timeout.is_some();
+        (id != 0 && can_be_freed).then(|| Msg::Hang(failure_text(id).leak()))
+    }
+
+    pub(super) fn record(&mut self, id: Id, event: Event) {
         self.events.push((Instant::now(), id, event));
     }
 
@@ -77,6 +85,8 @@ pub(super) enum Msg {
     Fail,
     /// Watches one random actor and calls another.
     Work,
+    /// Never finishes. The text is the handler's name, and so a part of a timeout's failure.
+    Hang(&'static str),
     Ping(Reply<()>),
     Terminated(Id),
 }
@@ -108,7 +118,7 @@ fn factory(world: &Arc<Mutex<World>>, id: Id) -> impl FnMut() -> Member + Send +
 }
 
 /// Returns the text from which a supervisor learns where a failure began.
-fn failure_text(origin: Id) -> String {
+pub(super) fn failure_text(origin: Id) -> String {
     format!("#{origin}#")
 }
 
@@ -116,6 +126,18 @@ struct Member {
     id: Id,
     node: Node,
     world: Arc<Mutex<World>>,
+}
+
+/// Records how long a handler has hung when it is dropped.
+struct Hanging<'a> {
+    member: &'a Member,
+    since: Instant,
+}
+
+impl Drop for Hanging<'_> {
+    fn drop(&mut self) {
+        self.member.record(Event::Interrupted(self.since.elapsed()));
+    }
 }
 
 impl Member {
@@ -234,7 +256,11 @@ impl Member {
             false => RestartType::Transient,
         };
 
-        let spawn = ctx.spawn(id.to_string(), factory(&self.world, id));
+        let mut spawn = ctx.spawn(id.to_string(), factory(&self.world, id));
+        if let Some(limit) = self.world.lock().tree[node].handler_timeout {
+            spawn = spawn.handler_timeout(limit);
+        }
+
         let Ok(child) = spawn.restart(restart).await else {
             self.world.lock().record(id, Event::SpawnFailed);
             return self.fail();
@@ -271,8 +297,22 @@ impl Actor for Member {
                 self.delay().await;
                 self.call(|_| true).await
             }
+            Msg::Hang(_) => {
+                let _hanging = Hanging {
+                    member: self,
+                    since: Instant::now(),
+                };
+                pending().await
+            }
             Msg::Ping(reply) => self.misbehave(4).await.map(|()| reply.send(())),
             Msg::Terminated(target) => self.on_terminated(target).await,
+        }
+    }
+
+    fn describe(message: &Msg) -> &'static str {
+        match message {
+            Msg::Hang(name) => name,
+            _ => "other",
         }
     }
 

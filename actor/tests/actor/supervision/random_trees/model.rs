@@ -4,6 +4,7 @@
 //! replaced only if it has one, and every fate must be fulfilled once the failures have ended.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use greenroom::supervision::OnFailure;
 use greenroom_sim::Coverage;
@@ -129,6 +130,8 @@ impl Model {
                 self.actors[id].has_started = true;
             }
             Event::Failed { is_panic } => self.on_failed(now, id, is_panic),
+            Event::Interrupted(after) => self.on_interrupted(now, id, after),
+            Event::ToldToRestart => self.on_told_to_restart(id),
             Event::Dropped => self.on_dropped(id),
             Event::Decided { origin, action } => self.on_decided(id, origin, action),
             Event::Watched(target) => {
@@ -216,6 +219,38 @@ impl Model {
         }
         let actor = &mut self.actors[id];
         actor.failure = Some((now, !is_panic && actor.state == State::Running));
+    }
+
+    fn on_interrupted(&mut self, now: Instant, id: Id, after: Duration) {
+        let Some(limit) = self.node(id).handler_timeout else {
+            return;
+        };
+
+        self.require(id, after <= limit, "no handler outlasts its limit");
+        if after == limit {
+            self.coverage.add("handler timeout", 1);
+            self.on_failed(now, id, true);
+        }
+    }
+
+    fn on_told_to_restart(&mut self, id: Id) {
+        let actor = &self.actors[id];
+        let has_instance = matches!(actor.state, State::Starting | State::Running);
+        if self.node(id).is_temporary || !has_instance || actor.fate.is_some() {
+            return;
+        }
+
+        let supervisor = actor.parent.expect("the root is temporary");
+        match self.node(supervisor).kind {
+            Kind::OneForAll | Kind::RestForOne => {
+                self.coverage.add("requested group restart", 1);
+                self.restart_group(supervisor, id);
+            }
+            Kind::OneForOne | Kind::Independent => {
+                self.coverage.add("requested restart", 1);
+                self.set_fate(id, Fate::Restart);
+            }
+        }
     }
 
     fn on_dropped(&mut self, id: Id) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::random_ops::rng::SplitMix64;
-use crate::support::ms;
+use crate::support::{ms, secs};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -23,6 +23,8 @@ pub(super) struct Node {
     pub(super) kind: Kind,
     pub(super) max_restarts: u32,
     pub(super) backoff: Duration,
+    /// Longer than any handler that does not hang.
+    pub(super) handler_timeout: Option<Duration>,
 }
 
 /// Returns the nodes of a random tree, the root first.
@@ -51,6 +53,7 @@ fn add_subtree(
         kind: rng.choose(&[OneForOne, Independent, OneForAll, RestForOne, RestForOne]),
         max_restarts: rng.choose(&[0, 1, 3, 8]),
         backoff: ms(rng.choose(&[0, 10, 1_000])),
+        handler_timeout: rng.choose(&[None, Some(secs(15))]),
     });
 
     let child_counts: [&[usize]; 4] = [&[2, 3, 4], &[0, 2, 3], &[0, 0, 0, 2], &[0]];
