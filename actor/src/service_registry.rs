@@ -2,42 +2,126 @@
 
 use std::any::{Any, TypeId};
 use std::fmt;
+use std::sync::{Arc, Weak};
 
 use dashmap::DashMap;
 
 /// A map keyed by type and name. It is never iterated, so its order cannot affect determinism.
 #[derive(Default)]
-pub(crate) struct ServiceRegistry(DashMap<(TypeId, Box<str>), Box<dyn Any + Send + Sync>>);
+pub(crate) struct ServiceRegistry(Arc<Entries>);
 
-/// The maximum number of topics and service keys. They name categories, not single actors.
+type Entries = DashMap<EntryKey, Entry>;
+type EntryKey = (TypeId, Box<str>);
+type Value = dyn Any + Send + Sync;
+
+enum Entry {
+    /// A value that lives as long as the system.
+    #[cfg(feature = "remote")]
+    Permanent(Arc<Value>),
+    /// A value that lives as long as it is referenced, and holds the [`Name`] of this entry.
+    WhileUsed(Weak<Value>),
+}
+
+impl Entry {
+    fn upgrade(&self) -> Option<Arc<Value>> {
+        match self {
+            #[cfg(feature = "remote")]
+            Self::Permanent(value) => Some(Arc::clone(value)),
+            Self::WhileUsed(value) => value.upgrade(),
+        }
+    }
+
+    fn is_unused(&self) -> bool {
+        matches!(self, Self::WhileUsed(value) if value.strong_count() == 0)
+    }
+}
+
+/// The name of a value in the registry. Dropping the value that holds it frees the name.
+pub(crate) struct Name {
+    key: EntryKey,
+    entries: Weak<Entries>,
+}
+
+impl Name {
+    pub(crate) fn as_str(&self) -> &str {
+        let (_, name) = &self.key;
+        name
+    }
+}
+
+impl Drop for Name {
+    fn drop(&mut self) {
+        // A new value may have taken the name since the last reference to this one was dropped.
+        if let Some(entries) = self.entries.upgrade() {
+            entries.remove_if(&self.key, |_, entry| entry.is_unused());
+        }
+    }
+}
+
+/// The maximum number of topics and service keys that are in use at once.
 const MAX_ENTRIES: usize = 65_536;
 
 impl ServiceRegistry {
-    /// Returns the value of type `T` called `name`, creating it if necessary. Returns `None` if it
-    /// does not exist and the registry is full.
-    pub(crate) fn get_or_insert_with<T>(&self, name: &str, create: impl FnOnce() -> T) -> Option<T>
+    /// Returns the value of type `T` called `name`, creating it if necessary. The value must keep
+    /// the [`Name`], and is freed with its last reference. Returns `None` if it does not exist and
+    /// the registry is full.
+    pub(crate) fn open<T>(&self, name: &str, create: fn(Name) -> T) -> Option<Arc<T>>
     where
-        T: Any + Send + Sync + Clone,
+        T: Any + Send + Sync,
     {
-        let key = (TypeId::of::<T>(), Box::from(name));
-        if let Some(existing) = self.0.get(&key) {
-            return existing.downcast_ref::<T>().cloned();
+        let key = (TypeId::of::<T>(), name.into());
+        let value = self.open_erased(key, &|name| Arc::new(create(name)))?;
+        value.downcast().ok()
+    }
+
+    fn open_erased(
+        &self,
+        key: EntryKey,
+        create: &dyn Fn(Name) -> Arc<Value>,
+    ) -> Option<Arc<Value>> {
+        if let Some(existing) = self.find_erased(&key) {
+            return Some(existing);
         }
 
-        if self.0.len() >= MAX_ENTRIES {
+        if !self.has_room_for(&key) {
             return None;
         }
 
-        let entry = self.0.entry(key).or_insert_with(|| Box::new(create()));
-        entry.downcast_ref::<T>().cloned()
+        let vacancy = || Entry::WhileUsed(Weak::<()>::new());
+        let mut entry = self.0.entry(key.clone()).or_insert_with(vacancy);
+        if let Some(created_meanwhile) = entry.upgrade() {
+            return Some(created_meanwhile);
+        }
+
+        let entries = Arc::downgrade(&self.0);
+        let value = create(Name { key, entries });
+        *entry = Entry::WhileUsed(Arc::downgrade(&value));
+        Some(value)
+    }
+
+    /// Stores `value` for as long as the system lives, unless its name is taken or the registry is
+    /// full.
+    #[cfg(feature = "remote")]
+    pub(crate) fn keep<T: Any + Send + Sync>(&self, name: &str, value: T) {
+        let key = (TypeId::of::<T>(), name.into());
+        if self.has_room_for(&key) {
+            let permanent = || Entry::Permanent(Arc::new(value));
+            self.0.entry(key).or_insert_with(permanent);
+        }
     }
 
     /// Returns the value of type `T` called `name`, if it exists.
-    pub(crate) fn get<T: Any + Clone>(&self, name: &str) -> Option<T> {
-        self.0
-            .get(&(TypeId::of::<T>(), Box::from(name)))?
-            .downcast_ref::<T>()
-            .cloned()
+    pub(crate) fn get<T: Any + Send + Sync>(&self, name: &str) -> Option<Arc<T>> {
+        let value = self.find_erased(&(TypeId::of::<T>(), name.into()))?;
+        value.downcast().ok()
+    }
+
+    fn find_erased(&self, key: &EntryKey) -> Option<Arc<Value>> {
+        self.0.get(key)?.upgrade()
+    }
+
+    fn has_room_for(&self, key: &EntryKey) -> bool {
+        self.0.len() < MAX_ENTRIES || self.0.contains_key(key)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Lifecycle signals and stop reasons.
 
 use std::fmt;
+use std::sync::Arc;
 
 use crate::failure::Failure;
 use crate::id::{ActorId, ActorPath};
@@ -30,6 +31,9 @@ pub enum StopReason {
     Abandoned,
     /// The actor's node was lost, so the actor's state is unknown.
     NodeLost,
+    /// The actor stopped itself with [`stop_with`](crate::Context::stop_with), for this reason.
+    // A `String` would enlarge every reason, and be copied for each watcher.
+    FinishedWith(Arc<String>),
 }
 
 impl StopReason {
@@ -38,9 +42,12 @@ impl StopReason {
     pub fn failure(&self) -> Option<&Failure> {
         match self {
             Self::Failed(failure) => Some(failure),
-            Self::Stopped | Self::Finished | Self::Killed | Self::Abandoned | Self::NodeLost => {
-                None
-            }
+            Self::Stopped
+            | Self::Finished
+            | Self::FinishedWith(_)
+            | Self::Killed
+            | Self::Abandoned
+            | Self::NodeLost => None,
         }
     }
 }
@@ -50,6 +57,7 @@ impl fmt::Display for StopReason {
         match self {
             Self::Stopped => f.write_str("stopped"),
             Self::Finished => f.write_str("finished"),
+            Self::FinishedWith(reason) => write!(f, "finished: {reason}"),
             Self::Killed => f.write_str("killed"),
             Self::Failed(failure) => write!(f, "failed: {failure:#}"),
             Self::Abandoned => f.write_str("abandoned: its handler does not yield"),

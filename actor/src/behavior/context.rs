@@ -24,6 +24,7 @@ use super::streams::Streams;
 use super::tasks::Tasks;
 use super::timers::Timers;
 use super::watches::Watches;
+use crate::failure::Failure;
 use crate::id::ActorPath;
 use crate::mailbox::{Batch, Envelope, QueuedSignal, SignalPayload};
 use crate::refs::{ActorRef, Adapter, AnyActor, Branch, InternalRef, Watcher, WatcherId};
@@ -55,17 +56,19 @@ pub(crate) enum Passivation {
 ///
 /// - Identity and lifecycle: [`myself`](Self::myself), [`internal_ref`](Self::internal_ref),
 ///   [`path`](Self::path),
-///   [`system`](Self::system), [`stop`](Self::stop), [`drain`](Self::drain),
-///   [`passivate`](Self::passivate), [`adapt`](Self::adapt).
+///   [`system`](Self::system), [`stop`](Self::stop), [`stop_with`](Self::stop_with),
+///   [`drain`](Self::drain), [`passivate`](Self::passivate), [`adapt`](Self::adapt).
 /// - Children: [`spawn`](Self::spawn), [`spawn_blocking_actor`](Self::spawn_blocking_actor),
 ///   [`pool`](Self::pool), [`supervise`](Self::supervise).
 /// - Death watch: [`watch`](Self::watch), [`watch_with`](Self::watch_with),
 ///   [`unwatch`](Self::unwatch).
-/// - Timers: [`set_timer`](Self::set_timer), [`set_interval`](Self::set_interval),
-///   [`cancel_timer`](Self::cancel_timer), [`has_timer`](Self::has_timer).
+/// - Timers: [`send_after`](Self::send_after), [`set_timer`](Self::set_timer),
+///   [`set_interval`](Self::set_interval), [`cancel_timer`](Self::cancel_timer),
+///   [`has_timer`](Self::has_timer), [`set_idle_timeout`](Self::set_idle_timeout),
+///   [`cancel_idle_timeout`](Self::cancel_idle_timeout).
 /// - Background tasks and streams: [`spawn_task`](Self::spawn_task),
-///   [`pipe_to_self`](Self::pipe_to_self), [`pipe_until_stop`](Self::pipe_until_stop),
-///   [`attach_stream`](Self::attach_stream).
+///   [`pipe_ask`](Self::pipe_ask), [`pipe_to_self`](Self::pipe_to_self),
+///   [`pipe_until_stop`](Self::pipe_until_stop), [`attach_stream`](Self::attach_stream).
 /// - Deferring messages: [`after_queued`](Self::after_queued), [`stash`](Self::stash),
 ///   [`unstash_all`](Self::unstash_all), [`stash_len`](Self::stash_len),
 ///   [`set_stash_capacity`](Self::set_stash_capacity).
@@ -90,6 +93,10 @@ pub(crate) struct Extras<A: Actor> {
     pub(crate) tasks: Tasks,
     pub(crate) streams: Option<Streams<A::Msg>>,
     pub(crate) after_queued: AfterQueued,
+    /// The reason that the instance has given to `stop_with`.
+    finish_reason: Option<String>,
+    /// The error of a call that cannot return one, with which the instance is about to fail.
+    pending_failure: Option<Failure>,
 }
 
 impl<A: Actor> Default for Extras<A> {
@@ -102,6 +109,8 @@ impl<A: Actor> Default for Extras<A> {
             tasks: Tasks::default(),
             streams: None,
             after_queued: AfterQueued::default(),
+            finish_reason: None,
+            pending_failure: None,
         }
     }
 }
@@ -117,14 +126,31 @@ impl<A: Actor> Context<A> {
         }
     }
 
+    /// Ends what an earlier instance has left for the `started` hook that has just succeeded.
+    pub(crate) fn on_started(&mut self) {
+        if let Some(claims) = self.cell.header.start_claims() {
+            claims.on_started();
+        }
+
+        if let Some(extras) = &mut self.extras {
+            extras.timers.schedule.forget_lapsed_phases();
+        }
+    }
+
     /// Cancels the current instance's timers, tasks, streams and watches of its descendants, and
     /// clears its request to stop.
     pub(crate) fn clear_instance_state(&mut self) {
         self.self_stop = None;
+        if let Some(claims) = self.cell.header.start_claims() {
+            claims.on_instance_end();
+        }
+
         let Some(extras) = &mut self.extras else {
             return;
         };
 
+        extras.finish_reason = None;
+        extras.pending_failure = None;
         extras.tasks.abort_all(&self.cell.header);
         extras.after_queued.cancel_all();
         self.drop_streams();
@@ -139,7 +165,23 @@ impl<A: Actor> Context<A> {
     pub(crate) fn has_other_sources(&self) -> bool {
         self.extras
             .as_ref()
-            .is_some_and(|extras| extras.timers.is_firing() || extras.streams.is_some())
+            .is_some_and(|extras| extras.timers.schedule.is_firing() || extras.streams.is_some())
+    }
+
+    /// Makes this instance fail once its current hook has returned. It is restarted even under a
+    /// strategy that resumes, because it believes that the failed call has succeeded.
+    pub(super) fn fail_after_handler(&mut self, failure: Failure) {
+        self.extras_mut().pending_failure.get_or_insert(failure);
+        self.cell.header.set_flags(flag::ESCALATED);
+    }
+
+    pub(crate) fn take_pending_failure(&mut self) -> Option<Failure> {
+        self.extras.as_mut()?.pending_failure.take()
+    }
+
+    /// Returns the reason that this instance has given to [`stop_with`](Self::stop_with).
+    pub(crate) fn finish_reason(&self) -> Option<&str> {
+        self.extras.as_ref()?.finish_reason.as_deref()
     }
 
     /// Asks for the passivation of this instance, unless it is stopping or is to wait for less.
@@ -289,6 +331,37 @@ impl<A: Actor> Context<A> {
         if self.cell.header.restart != RestartType::Permanent {
             self.cell.mailbox.close();
         }
+    }
+
+    /// Stops this actor like [`stop`](Self::stop), and says why. Its stop hooks, its parent and its
+    /// watchers get [`StopReason::FinishedWith`] and the text of `reason`. Watchers on other nodes
+    /// get its first 1,000 characters.
+    ///
+    /// This is no failure. To involve the supervisor, return an error from the handler instead.
+    ///
+    /// ```
+    /// # use greenroom::prelude::*;
+    /// # struct Session;
+    /// #[actor]
+    /// impl Session {
+    ///     #[message]
+    ///     fn kick(&mut self, ctx: &mut Context<Self>) {
+    ///         ctx.stop_with("kicked");
+    ///     }
+    /// }
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let system = System::new("demo");
+    /// let session = system.spawn("session", || Session).await?;
+    /// session.kick().await?;
+    ///
+    /// let reason = session.terminated().await;
+    /// assert!(matches!(reason, StopReason::FinishedWith(text) if *text == "kicked"));
+    /// # Ok(()) }
+    /// ```
+    pub fn stop_with(&mut self, reason: impl fmt::Display) {
+        self.extras_mut().finish_reason = Some(reason.to_string());
+        self.stop();
     }
 
     /// Stops this actor once it has finished the work that it has accepted, as [`ActorRef::stop`]
@@ -441,8 +514,9 @@ impl<A: Actor> Context<A> {
     /// dropped. An actor can have at most 1,024 adapters at a time, which reveals code that
     /// creates one per message. [`ActorRef::adapt`] on [`myself`](Self::myself) has no limit.
     ///
-    /// Each call returns a distinct reference that does not compare equal to earlier ones. If
-    /// `started` creates an adapter and subscribes it somewhere, every restart adds a subscriber.
+    /// Each call returns a distinct reference that does not compare equal to earlier ones. A
+    /// [topic](crate::Topic::subscribe) and the [receptionist](crate::Receptionist) still let the
+    /// adapters that `started` gives them replace those of the previous instance.
     ///
     /// # Errors
     ///

@@ -112,8 +112,10 @@ impl<A: Actor> Context<A> {
         self.check_task_limit()?;
 
         let path = self.path();
+        let work = self.cell.header.start_background_work();
         let mut items = Some(AssertUnwindSafe(stream).catch_unwind().boxed());
         let messages = stream::poll_fn(move |cx| {
+            let _held_until_the_stream_is_dropped = &work;
             let Some(open) = &mut items else {
                 return Poll::Ready(None);
             };

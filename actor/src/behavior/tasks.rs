@@ -28,7 +28,7 @@ use crate::failure::Failure;
 use crate::id::ActorPath;
 use crate::lost_work::Loss;
 use crate::mailbox::{Attachment, Envelope, RefusalReason, StartDecision};
-use crate::refs::{AnyActor, Deliver, Permit, Undelivered, current_actor};
+use crate::refs::{AnyActor, Ask, AskError, Deliver, Permit, Undelivered, current_actor};
 use crate::tree::message_spans::task_span;
 use crate::tree::{AnyCell, CellHeader};
 
@@ -66,6 +66,10 @@ impl Tasks {
         let header = cell.header();
         if header.traced {
             task = task.instrument(task_span(header)).boxed();
+        }
+
+        if let Some(work) = header.start_background_work() {
+            task = task.map(move |()| drop(work)).boxed();
         }
 
         let spawner = &header.environment.spawner;
@@ -154,7 +158,8 @@ impl<A: Actor> Context<A> {
     }
 
     /// Runs `future` in a background task and sends its result to this actor. `map` converts the
-    /// output, or the [`Failure`] if the future panicked, into a message.
+    /// output, or the [`Failure`] if the future panicked, into a message. For an ask, use
+    /// [`pipe_ask`](Self::pipe_ask).
     ///
     /// The task waits until the mailbox has free capacity, regardless of the overflow policy. Once
     /// queued, the result is an ordinary message, which `DropOldest` may displace.
@@ -173,16 +178,12 @@ impl<A: Actor> Context<A> {
     ///
     /// # Examples
     ///
-    /// Running an `ask` in a task lets the actor handle other messages while it waits:
-    ///
     /// ```
     /// # use greenroom::prelude::*;
-    /// # struct Rates;
-    /// # #[actor] impl Rates { #[message] fn rate(&mut self) -> u32 { 7 } }
-    /// # enum ShopMsg { Rated(Result<Result<u32, AskError>, Failure>) }
-    /// # fn demo<A: Actor<Msg = ShopMsg>>(
-    /// #     ctx: &mut Context<A>, rates: &ActorRef<RatesMsg>) -> ActorResult {
-    /// ctx.pipe_to_self(rates.rate().into_owned(), ShopMsg::Rated)?;
+    /// # async fn load() -> u32 { 7 }
+    /// # enum CacheMsg { Loaded(Result<u32, Failure>) }
+    /// # fn demo<A: Actor<Msg = CacheMsg>>(ctx: &mut Context<A>) -> ActorResult {
+    /// ctx.pipe_to_self(load(), CacheMsg::Loaded)?;
     /// # Ok(()) }
     /// ```
     pub fn pipe_to_self<T: Send + 'static>(
@@ -192,6 +193,51 @@ impl<A: Actor> Context<A> {
     ) -> Result<AbortHandle, TooManyTasks> {
         let task = self.pipe(future, map, AtStop::Await);
         self.start_task(task, AtStop::Await)
+    }
+
+    /// Sends `ask` now, and delivers its result to this actor, which handles other messages in the
+    /// meantime. `map` converts the result into a message.
+    ///
+    /// Like an ask that the handler awaits, it inherits the current message's deadline, and keeps
+    /// its place among this actor's other sends unless it has to wait for mailbox capacity. The
+    /// wait for the reply is a task, as from [`pipe_to_self`](Self::pipe_to_self): a graceful stop
+    /// waits for it, and a restart cancels it.
+    ///
+    /// If the instance has reached its [limit](crate::Spawn::max_tasks) of tasks and streams,
+    /// nothing is sent, and the actor fails with [`TooManyTasks`] after the current handler.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use greenroom::prelude::*;
+    /// # struct Rates;
+    /// # #[actor] impl Rates { #[message] fn rate(&mut self) -> u32 { 7 } }
+    /// # enum ShopMsg { Rated(Result<u32, AskError>) }
+    /// # fn demo<A: Actor<Msg = ShopMsg>>(ctx: &mut Context<A>, rates: &ActorRef<RatesMsg>) {
+    /// ctx.pipe_ask(rates.rate(), ShopMsg::Rated);
+    /// # }
+    /// ```
+    #[doc(alias = "call_and_forward")]
+    pub fn pipe_ask<M: Send + 'static, R: Send + 'static>(
+        &mut self,
+        ask: Ask<'_, M, R>,
+        map: impl FnOnce(Result<R, AskError>) -> A::Msg + Send + 'static,
+    ) {
+        if let Err(error) = self.check_task_limit() {
+            return self.fail_after_handler(error.into());
+        }
+
+        // Tasks start in any order, so the message is sent before there is one.
+        let mut ask = ask.into_owned();
+        let sent = ask.send_now();
+        let reply = async move {
+            sent?;
+            ask.await
+        };
+
+        let map = |result: Result<_, Failure>| map(result.map_err(AskError::Failed).flatten());
+        let task = self.pipe(reply, map, AtStop::Await);
+        self.spawn_within_limit(task, AtStop::Await);
     }
 
     /// Like [`pipe_to_self`](Self::pipe_to_self), but a graceful stop cancels the task instead of
@@ -250,9 +296,12 @@ impl<A: Actor> Context<A> {
         at_stop: AtStop,
     ) -> Result<AbortHandle, TooManyTasks> {
         self.check_task_limit()?;
+        Ok(self.spawn_within_limit(task, at_stop))
+    }
 
+    fn spawn_within_limit(&mut self, task: BoxFuture<'static, ()>, at_stop: AtStop) -> AbortHandle {
         let cell = self.cell.to_any_cell();
-        Ok(self.extras_mut().tasks.spawn(&cell, task, at_stop))
+        self.extras_mut().tasks.spawn(&cell, task, at_stop)
     }
 
     pub(super) fn check_task_limit(&mut self) -> Result<(), TooManyTasks> {

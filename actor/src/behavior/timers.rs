@@ -1,5 +1,5 @@
-//! Keyed actor timers. Ticks are delivered as messages, use no mailbox capacity, and are canceled
-//! when the instance stops.
+//! Actor timers. Ticks are delivered as messages, use no mailbox capacity, and are canceled when
+//! the instance stops.
 //!
 //! # Design
 //!
@@ -7,34 +7,20 @@
 //! timeout would beat a reply that had arrived in time, and an interval whose handler overruns its
 //! period would starve the mailbox.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use thiserror::Error;
 use tokio::time::Instant;
 
 use super::actor::Actor;
 use super::context::Context;
+use super::idle_timeout::IdleTimeout;
+use super::schedule::{Schedule, TimerError, TimerKey};
 use crate::dead_letters::DeadLetterReason;
 use crate::erased_key::Key;
+use crate::failure::suppress_panic;
 use crate::mailbox::{Attachment, Envelope, QueuedSignal, SignalPayload, with_cause};
-use crate::time::{TimerCallback, TimerDriver, TimerId, instant_after, saturating_instant_add};
-use crate::tree::{CellHeader, flag};
-
-/// The error returned when a timer cannot be set.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[non_exhaustive]
-pub enum TimerError {
-    /// The period is zero, so the timer would always be due. Use at least one millisecond.
-    #[error("cannot set interval timer: the period must be greater than zero")]
-    ZeroPeriod,
-    /// The actor has reached its limit of timers. Cancel some, or raise
-    /// [`max_timers`](crate::Spawn::max_timers).
-    #[error("cannot set timer: the actor has reached its limit of timers; raise `max_timers`")]
-    TooMany,
-}
+use crate::tree::flag;
 
 enum TimerKind<M> {
     Once(M),
@@ -48,39 +34,12 @@ struct Slot<M> {
     cause: Option<Arc<dyn Attachment>>,
 }
 
-struct Timer {
-    due: Instant,
-    seq: u64,
-    /// The repeat interval, or `None` for a timer that fires once.
-    period: Option<Duration>,
-    /// The timer's index in `Timers::slots`.
-    slot: usize,
-}
-
-/// The timers of one instance. Only the earliest is registered with the timer driver.
+/// The timers of one instance.
 pub(crate) struct Timers<M> {
-    schedule: Schedule,
+    pub(super) schedule: Schedule,
     /// The message, or message factory, of each timer.
     slots: Vec<Option<Slot<M>>>,
-}
-
-/// The due times of the timers. It holds no messages, so it is compiled only once.
-#[derive(Default)]
-struct Schedule {
-    /// The vacant entries of `Timers::slots`.
-    free_slots: Vec<usize>,
-    timers: BTreeMap<Key, Timer>,
-    /// The timers, ordered by due time and then by the order in which they were set.
-    by_due_time: BTreeSet<(Instant, u64, Key)>,
-    last_seq: u64,
-    /// The number of timers that fire once.
-    one_shots: usize,
-    /// The timer that is registered with the timer driver, and its due time.
-    driver_timer: Option<(TimerId, Instant)>,
-    /// The due time and the `last_seq` up to which timers are being delivered, or `None` if no
-    /// delivery is in progress. Timers that are set or become due later wait for the next delivery,
-    /// so that very short delays cannot starve the mailbox.
-    firing: Option<(Instant, u64)>,
+    pub(super) idle_timeout: Option<Box<IdleTimeout<M>>>,
 }
 
 impl<M> Default for Timers<M> {
@@ -88,155 +47,61 @@ impl<M> Default for Timers<M> {
         Self {
             schedule: Schedule::default(),
             slots: Vec::new(),
+            idle_timeout: None,
         }
     }
 }
 
 impl<M> Timers<M> {
-    /// Returns whether a round of ticks is in progress.
-    #[inline]
-    pub(super) fn is_firing(&self) -> bool {
-        self.schedule.firing.is_some()
-    }
-
     pub(crate) fn has_one_shot(&self) -> bool {
-        self.schedule.one_shots > 0
-    }
-}
-
-impl Schedule {
-    /// Schedules a timer and returns its slot. Replacing a timer reuses that timer's slot.
-    fn insert(
-        &mut self,
-        key: Key,
-        due: Instant,
-        period: Option<Duration>,
-        header: &CellHeader,
-    ) -> Result<usize, TimerError> {
-        if self.timers.len() >= header.max_timers() && !self.timers.contains_key(&key) {
-            let refusals = &header.environment.totals.limit_refusals;
-            refusals.fetch_add(1, Ordering::Relaxed);
-            return Err(TimerError::TooMany);
-        }
-
-        self.remove(&key);
-
-        self.last_seq += 1;
-        let seq = self.last_seq;
-        self.by_due_time.insert((due, seq, key.clone()));
-
-        // If no slot is vacant, there are as many slots as timers, so this is the next new index.
-        let slot = self.free_slots.pop().unwrap_or(self.timers.len());
-        let timer = Timer {
-            due,
-            seq,
-            period,
-            slot,
-        };
-        self.timers.insert(key, timer);
-        self.one_shots += usize::from(period.is_none());
-
-        Ok(slot)
-    }
-
-    fn remove(&mut self, key: &Key) -> Option<usize> {
-        let timer = self.timers.remove(key)?;
-        self.by_due_time
-            .remove(&(timer.due, timer.seq, key.clone()));
-        self.free_slots.push(timer.slot);
-        self.one_shots -= usize::from(timer.period.is_none());
-        Some(timer.slot)
-    }
-
-    /// Removes the timers that repeat, and returns their slots.
-    fn remove_intervals(&mut self) -> Vec<usize> {
-        if self.one_shots == self.timers.len() {
-            return Vec::new();
-        }
-
-        let keys: Vec<_> = self
-            .timers
-            .iter()
-            .filter(|(_, timer)| timer.period.is_some())
-            .map(|(key, _)| key.clone())
-            .collect();
-        keys.iter().filter_map(|key| self.remove(key)).collect()
-    }
-
-    /// Returns the slot index of the next timer that was due when `start_firing` was called, and
-    /// reschedules that timer if it repeats or removes it otherwise.
-    fn pop_due(&mut self) -> Option<usize> {
-        let (due_by, last_seq) = self.firing?;
-        let first = self
-            .by_due_time
-            .iter()
-            .take_while(|(due, _, _)| *due <= due_by)
-            .find(|(_, seq, _)| *seq <= last_seq)
-            .cloned();
-        let Some((due, seq, key)) = first else {
-            self.firing = None;
-            return None;
-        };
-
-        let timer = self.timers.get_mut(&key)?;
-        let Some(period) = timer.period else {
-            return self.remove(&key);
-        };
-
-        // Periods that were missed while the actor was busy collapse into one tick.
-        let now = Instant::now();
-        let overshoot = now.duration_since(due).as_nanos() % period.as_nanos().max(1);
-        timer.due = saturating_instant_add(now, period - Duration::from_nanos_u128(overshoot));
-        self.by_due_time.remove(&(due, seq, key.clone()));
-        self.by_due_time.insert((timer.due, seq, key));
-
-        Some(timer.slot)
-    }
-
-    fn start_firing(&mut self, due_by: Instant, driver: &TimerDriver) {
-        // It has usually fired, but the round may have been requested for an earlier instance.
-        if let Some((id, _)) = self.driver_timer.take() {
-            driver.cancel(id);
-        }
-        self.firing = Some((due_by, self.last_seq));
-    }
-
-    /// Tells the set of a keyed actor whether a timer keeps it from being idle.
-    fn publish(&self, header: &CellHeader) {
-        match self.one_shots {
-            _ if !header.is_keyed => {}
-            0 => _ = header.clear_flags(flag::HAS_TIMER),
-            _ => _ = header.set_flags(flag::HAS_TIMER),
-        }
-    }
-
-    /// Registers the earliest timer with `driver`, unless a wakeup is already due by then.
-    fn arm(&mut self, driver: &TimerDriver, make_callback: &dyn Fn() -> Arc<dyn TimerCallback>) {
-        let Some((due, _, _)) = self.by_due_time.first() else {
-            return;
-        };
-
-        if let Some((_, armed_at)) = self.driver_timer
-            && armed_at <= *due
-        {
-            return;
-        }
-
-        let id = driver.schedule(*due, make_callback());
-        if let Some((previous, _)) = self.driver_timer.replace((id, *due)) {
-            driver.cancel(previous);
-        }
-    }
-
-    fn clear(&mut self, driver: &TimerDriver) {
-        let cleared = std::mem::take(self);
-        if let Some((id, _)) = cleared.driver_timer {
-            driver.cancel(id);
-        }
+        self.schedule.has_one_shot()
     }
 }
 
 impl<A: Actor> Context<A> {
+    /// Sends `message` to this actor after `delay`.
+    ///
+    /// Each call sets a timer of its own, which cannot be canceled. Otherwise it behaves like one
+    /// from [`set_timer`](Self::set_timer): a restart cancels it, and a stop does not wait for it.
+    ///
+    /// If the actor has reached its [limit](crate::Spawn::max_timers) of timers, `message` becomes
+    /// a dead letter, and the actor fails with [`TimerError::TooMany`] after the current handler.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use greenroom::prelude::*;
+    /// # use std::time::Duration;
+    /// # struct Seats { held: u32 }
+    /// #[actor]
+    /// impl Seats {
+    ///     #[message]
+    ///     fn hold(&mut self, ctx: &mut Context<Self>) -> u32 {
+    ///         ctx.send_after(Duration::from_secs(60), SeatsMsg::Release);
+    ///         self.held += 1;
+    ///         self.held
+    ///     }
+    ///
+    ///     #[message]
+    ///     fn release(&mut self) {
+    ///         self.held -= 1;
+    ///     }
+    /// }
+    /// ```
+    #[doc(alias = "run_later", alias = "notify_later", alias = "scheduleOnce")]
+    pub fn send_after(&mut self, delay: Duration, message: A::Msg) {
+        let schedule = &self.extras.get_or_insert_default().timers.schedule;
+        let key = schedule.unused_key();
+
+        match schedule.check_limit(&key, &self.cell.header) {
+            Ok(()) => self.insert_timer(key, delay, TimerKind::Once(message)),
+            Err(error) => {
+                self.dead_letter_tick(message, DeadLetterReason::Overflow);
+                self.fail_after_handler(error.into());
+            }
+        }
+    }
+
     /// Sends `message` to this actor after `delay`, unless the timer is canceled or replaced first.
     ///
     /// Setting a timer replaces any timer with the same `key`. A tick follows the messages that
@@ -245,8 +110,8 @@ impl<A: Actor> Context<A> {
     ///
     /// Timers belong to the instance, so a restart cancels them, and a stop does not wait for them.
     /// A pending timer keeps a [keyed actor](crate::KeyedActors) active. If that is passivated
-    /// anyway, to make room or because its shard moves, `message` becomes a dead letter. So it
-    /// does if an ancestor is passivated.
+    /// anyway, to make room or because its shard moves, `message` becomes a dead letter. The same
+    /// goes for the timers of its descendants.
     ///
     /// # Errors
     ///
@@ -273,18 +138,23 @@ impl<A: Actor> Context<A> {
     ///     }
     /// }
     /// ```
-    #[doc(alias = "send_after", alias = "startSingleTimer")]
+    #[doc(alias = "startSingleTimer")]
     pub fn set_timer(
         &mut self,
         key: impl Into<Key>,
         delay: Duration,
         message: A::Msg,
     ) -> Result<(), TimerError> {
-        self.insert_timer(key.into(), delay, TimerKind::Once(message))
+        self.try_insert_timer(key.into(), delay, TimerKind::Once(message))
     }
 
     /// Sends this actor a message created by `make_message` every `period`, starting one period
     /// from now.
+    ///
+    /// A restart cancels the interval, but does not start its period over. If the next instance
+    /// sets the same `key`, its first tick comes no later than it would have without the restart,
+    /// and at once if that time has passed. That holds in `started`, and in a handler until the
+    /// tick is overdue by a whole period.
     ///
     /// If the actor is busy and misses several periods, it receives a single tick for all of them.
     /// An interval ends when the actor is asked to stop, and does not keep a keyed actor active.
@@ -306,18 +176,18 @@ impl<A: Actor> Context<A> {
         }
 
         let kind = TimerKind::Interval(Box::new(make_message));
-        self.insert_timer(key.into(), period, kind)
+        self.try_insert_timer(key.into(), period, kind)
     }
 
     /// Cancels the timer with this `key`. Returns `false` if there is no such timer, which includes
     /// a one-shot timer that has already fired.
     pub fn cancel_timer(&mut self, key: impl Into<Key>) -> bool {
-        let key = key.into();
+        let key = TimerKey::Given(key.into());
         if let Some(extras) = &mut self.extras
             && let Some(slot) = extras.timers.schedule.remove(&key)
         {
             extras.timers.slots[slot] = None;
-            extras.timers.schedule.publish(&self.cell.header);
+            self.arm_timers();
             return true;
         }
 
@@ -327,18 +197,27 @@ impl<A: Actor> Context<A> {
     /// Returns whether a timer with this `key` is set.
     #[must_use]
     pub fn has_timer(&self, key: impl Into<Key>) -> bool {
-        let key = key.into();
+        let key = TimerKey::Given(key.into());
         self.extras
             .as_ref()
-            .is_some_and(|extras| extras.timers.schedule.timers.contains_key(&key))
+            .is_some_and(|extras| extras.timers.schedule.contains(&key))
     }
 
-    fn insert_timer(
+    fn try_insert_timer(
         &mut self,
         key: Key,
         delay: Duration,
         kind: TimerKind<A::Msg>,
     ) -> Result<(), TimerError> {
+        let key = TimerKey::Given(key);
+        let schedule = &self.extras.get_or_insert_default().timers.schedule;
+        schedule.check_limit(&key, &self.cell.header)?;
+
+        self.insert_timer(key, delay, kind);
+        Ok(())
+    }
+
+    fn insert_timer(&mut self, key: TimerKey, delay: Duration, kind: TimerKind<A::Msg>) {
         let header = &self.cell.header;
         let cause = if header.traced {
             header.environment.tracer.lasting_cause()
@@ -347,18 +226,17 @@ impl<A: Actor> Context<A> {
         };
         let cause = cause.map(|cause| with_cause(cause, None));
 
-        let Timers { schedule, slots } = &mut self.extras.get_or_insert_default().timers;
+        let timers = &mut self.extras.get_or_insert_default().timers;
         let period = matches!(kind, TimerKind::Interval(_)).then_some(delay);
-        let index = schedule.insert(key, instant_after(delay), period, header)?;
+        let index = timers.schedule.insert(key, delay, period, header);
 
         let slot = Some(Slot { kind, cause });
-        match slots.get_mut(index) {
+        match timers.slots.get_mut(index) {
             Some(existing) => *existing = slot,
-            None => slots.push(slot),
+            None => timers.slots.push(slot),
         }
 
         self.arm_timers();
-        Ok(())
     }
 
     /// Schedules a round of ticks behind the queued messages, because a timer has become due.
@@ -386,10 +264,16 @@ impl<A: Actor> Context<A> {
     /// Returns the message of the next due timer.
     ///
     /// Only the timers of the round that `fire_timers` began count. After the last of them, this
-    /// returns `None` and registers the earliest remaining timer with the timer driver.
+    /// checks the idle timeout, and registers the earliest remaining timer with the timer driver.
     pub(crate) fn next_tick(&mut self) -> Option<Envelope<A::Msg>> {
-        let Timers { schedule, slots } = &mut self.extras.as_mut()?.timers;
-        schedule.firing?;
+        let Timers {
+            schedule,
+            slots,
+            idle_timeout,
+        } = &mut self.extras.as_mut()?.timers;
+        if !schedule.is_firing() {
+            return None;
+        }
 
         if self.cell.header.has_flag(flag::STOP) {
             for index in schedule.remove_intervals() {
@@ -398,8 +282,9 @@ impl<A: Actor> Context<A> {
         }
 
         let Some(index) = schedule.pop_due() else {
+            let idle_message = self.take_idle_message();
             self.arm_timers();
-            return None;
+            return idle_message.map(Envelope::new);
         };
 
         let Slot { kind, cause } = slots[index].take()?;
@@ -411,9 +296,14 @@ impl<A: Actor> Context<A> {
                     kind: TimerKind::Interval(make_message),
                     cause: cause.clone(),
                 });
+                self.cell.header.record_interval_tick();
                 message
             }
         };
+
+        if let Some(idle_timeout) = idle_timeout {
+            idle_timeout.clock.ignore_next_message();
+        }
 
         Some(Envelope {
             message,
@@ -428,17 +318,21 @@ impl<A: Actor> Context<A> {
             return;
         };
 
-        let cell = &self.cell;
-        let is_one_shot = |slot: &mut Slot<A::Msg>| matches!(slot.kind, TimerKind::Once(_));
-        for slot in &mut extras.timers.slots {
-            if let Some(TimerKind::Once(message)) = slot.take_if(is_one_shot).map(|slot| slot.kind)
-            {
-                let variant = cell.describe(&message);
-                let path = || cell.header.path();
-                let sink = &cell.header.environment.dead_letters;
-                sink.record(path, variant, DeadLetterReason::Stale, Some(message));
+        for slot in std::mem::take(&mut extras.timers.slots) {
+            match slot.map(|slot| slot.kind) {
+                Some(TimerKind::Once(message)) => {
+                    self.dead_letter_tick(message, DeadLetterReason::Stale);
+                }
+                interval => suppress_panic(move || drop(interval)),
             }
         }
+    }
+
+    fn dead_letter_tick(&self, message: A::Msg, reason: DeadLetterReason) {
+        let header = &self.cell.header;
+        let variant = self.cell.describe(&message);
+        let sink = &header.environment.dead_letters;
+        sink.record(|| header.path(), variant, reason, Some(message));
     }
 
     pub(super) fn cancel_timers(&mut self) {
@@ -446,18 +340,24 @@ impl<A: Actor> Context<A> {
             return;
         };
 
-        let Timers { schedule, slots } = &mut extras.timers;
-        schedule.clear(&self.cell.header.environment.timer_driver);
-        schedule.publish(&self.cell.header);
-        crate::failure::suppress_panic(|| *slots = Vec::new());
+        let timers = &mut extras.timers;
+        timers.schedule.clear(&self.cell.header);
+        suppress_panic(|| timers.slots = Vec::new());
+        suppress_panic(|| timers.idle_timeout = None);
     }
 
-    fn arm_timers(&mut self) {
-        if let Some(extras) = &mut self.extras {
-            let driver = &self.cell.header.environment.timer_driver;
-            let make_callback = || self.cell.to_timer_callback();
-            extras.timers.schedule.arm(driver, &make_callback);
-            extras.timers.schedule.publish(&self.cell.header);
-        }
+    #[inline(never)]
+    pub(super) fn arm_timers(&mut self) {
+        let Some(extras) = &mut self.extras else {
+            return;
+        };
+
+        let timers = &mut extras.timers;
+        let idle_timeout = timers.idle_timeout.as_ref();
+        let idle_at = idle_timeout.and_then(|idle_timeout| idle_timeout.clock.due());
+        let make_callback = || self.cell.to_timer_callback();
+        timers
+            .schedule
+            .arm(idle_at, &self.cell.header, &make_callback);
     }
 }

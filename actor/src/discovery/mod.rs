@@ -2,6 +2,7 @@
 
 mod lookup;
 mod receptionist;
+mod roster;
 mod topic;
 
 pub use lookup::LookupError;

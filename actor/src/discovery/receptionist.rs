@@ -2,16 +2,23 @@
 
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::{Arc, Weak};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::task::AbortHandle;
+use futures::channel::oneshot;
+use futures::future::select;
 
+use super::roster::{Identity, Roster};
 use crate::environment::Environment;
 use crate::mailbox::Envelope;
-use crate::refs::{ActorRef, Permit, Watcher, WatcherId};
-use crate::sync::Mutex;
+use crate::refs::{ActorRef, Permit};
+use crate::service_registry::Name;
 use crate::system::System;
-use crate::watch_channel;
+
+/// A subscriber gets its next listing after one millisecond for this many actors in the last one.
+/// A listing copies them all, so one for each of many registrations would take quadratic time.
+const LISTED_ACTORS_PER_MILLISECOND: u64 = 1_000;
 
 /// A key that identifies a service by name and message type. Usually declared as a `static`.
 ///
@@ -76,24 +83,35 @@ impl<M> fmt::Debug for Listing<M> {
     }
 }
 
-/// The registrations and subscriptions of one key.
+/// The registrations and subscriptions of one key. It lives for as long as it has any.
 struct Service<M> {
-    listing: watch_channel::Sender<Listing<M>>,
-    state: Mutex<ServiceState>,
+    _name: Name,
+    registrations: Arc<Roster>,
+    subscriptions: Arc<Roster>,
+    _message: PhantomData<fn(M)>,
 }
 
-/// The death watches and subscribers of one service key. The lock around this state also serializes
-/// updates of the key's listing (its registered actors).
-#[derive(Default)]
-struct ServiceState {
-    /// The death watch on each registered actor, in the same order as the listing.
-    watches: Vec<WatcherId>,
-    /// The subscribers, each with the task that forwards listings to it.
-    subscriptions: Vec<(WatcherId, AbortHandle)>,
+/// What a service stores for a registered actor.
+struct Registration<M> {
+    actor: ActorRef<M>,
+    _service: Arc<Service<M>>,
+}
+
+/// What a service stores for a subscriber: the ties to the task that sends its listings.
+struct Subscription<M> {
+    /// Dropping this ends the task.
+    cancel: oneshot::Sender<()>,
+    /// Completes when the task has ended.
+    ended: oneshot::Receiver<()>,
+    _service: Arc<Service<M>>,
 }
 
 /// A registry in which actors are registered and found by [`ServiceKey`]. See
 /// [`System::receptionist`].
+///
+/// Registrations and subscriptions survive restarts. The [adapters](crate::Context::adapt) that a
+/// `started` hook registers replace those that the previous instance's hook has registered under
+/// keys of the same message type, without a gap. So do the adapters that it subscribes.
 ///
 /// ```
 /// use greenroom::{ServiceKey, prelude::*};
@@ -119,46 +137,31 @@ pub struct Receptionist {
 impl Receptionist {
     /// Registers `actor` under `key` until it terminates or is deregistered.
     ///
-    /// The registration survives restarts. Registering the same actor again has no effect.
+    /// Registering the same actor again has no effect.
     ///
     /// Returns `false` if `key` is new and the system has reached its limit of 65,536 service keys
-    /// and topics.
+    /// and topics in use. A key is freed when it has neither an actor nor a subscriber.
     #[must_use = "`false` means that the actor was not registered"]
     pub fn register<M: Send + 'static>(&self, key: &ServiceKey<M>, actor: &ActorRef<M>) -> bool {
         let Some(service) = self.get_or_create_service(key) else {
             return false;
         };
 
-        let watch = WatcherId::new(&self.environment, self.environment.next_id());
-        if !service.insert(actor, watch) {
-            return true;
-        }
-
-        let weak_service: Weak<Service<M>> = Arc::downgrade(&service);
-        let on_terminated = move |_| {
-            if let Some(service) = weak_service.upgrade() {
-                service.remove(|_, id| id == watch);
-            }
-        };
-        actor.inner().watch(Watcher {
-            id: watch,
-            callback: Box::new(on_terminated),
+        let registration = Box::new(Registration {
+            actor: actor.clone(),
+            _service: Arc::clone(&service),
         });
-
-        // A concurrent `deregister` may have run before the watch was installed.
-        if !service.has_watch(watch) {
-            actor.inner().unwatch(watch);
-        }
+        let identity = Identity::of(&**actor.inner());
+        let registrations = &service.registrations;
+        registrations.join(identity, &actor.to_any_actor(), registration);
 
         true
     }
 
     /// Removes `actor` from `key`. Does nothing if it is not registered.
     pub fn deregister<M: Send + 'static>(&self, key: &ServiceKey<M>, actor: &ActorRef<M>) {
-        if let Some(service) = self.find_service(key)
-            && let Some(watch) = service.remove(|registered, _| registered == actor)
-        {
-            actor.inner().unwatch(watch);
+        if let Some(service) = self.find_service(key) {
+            service.registrations.leave(Identity::of(&**actor.inner()));
         }
     }
 
@@ -166,17 +169,17 @@ impl Receptionist {
     #[must_use]
     pub fn find<M: Send + 'static>(&self, key: &ServiceKey<M>) -> Vec<ActorRef<M>> {
         self.find_service(key)
-            .map(|service| service.listing.get().actors)
+            .map(|service| service.actors())
             .unwrap_or_default()
     }
 
     /// Sends `subscriber` the listing of `key`, now and after every change, until it terminates or
     /// unsubscribes.
     ///
-    /// Listings wait for mailbox capacity regardless of the overflow policy. A slow subscriber may
-    /// skip intermediate listings, but always receives the latest one. Subscribing again, for
-    /// example in `started` after a restart, replaces the subscription and sends the current
-    /// listing again.
+    /// Listings wait for mailbox capacity regardless of the overflow policy. A subscriber may skip
+    /// intermediate listings if it is slow or they have thousands of actors, but always receives
+    /// the latest one. Subscribing again, for example in `started` after a restart, replaces the
+    /// subscription and sends the current listing again.
     ///
     /// Returns `false` if the system has no runtime, or if `key` is new and the system has reached
     /// its limit of 65,536 service keys and topics.
@@ -192,10 +195,31 @@ impl Receptionist {
             return false;
         };
 
-        let listing = service.listing.subscribe();
-        let forward = forward_listings(listing, subscriber.clone());
-        let task = self.environment.spawner.spawn(runtime, Box::pin(forward));
-        service.replace_subscription(subscriber_id(subscriber), Some(task.abort_handle()));
+        let (cancel, canceled) = oneshot::channel();
+        let (running, ended) = oneshot::channel::<()>();
+        let subscription = Box::new(Subscription {
+            cancel,
+            ended,
+            _service: Arc::clone(&service),
+        });
+
+        let identity = Identity::of(&**subscriber.inner());
+        let subscriptions = &service.subscriptions;
+        let replaced = subscriptions.join(identity, &subscriber.to_any_actor(), subscription);
+        let replaced = replaced.and_then(|details| details.downcast::<Subscription<M>>().ok());
+        let previous_task = replaced.map(|subscription| subscription.cancel());
+
+        let subscriber = subscriber.clone();
+        let task = async move {
+            // On another thread, it could otherwise send an older listing after a newer one.
+            if let Some(previous_task) = previous_task {
+                previous_task.await.ok();
+            }
+
+            select(canceled, pin!(service.forward_listings(&subscriber))).await;
+            drop(running);
+        };
+        drop(self.environment.spawner.spawn(runtime, Box::pin(task)));
 
         true
     }
@@ -207,7 +231,8 @@ impl Receptionist {
         subscriber: &ActorRef<Listing<M>>,
     ) {
         if let Some(service) = self.find_service(key) {
-            service.replace_subscription(subscriber_id(subscriber), None);
+            let identity = Identity::of(&**subscriber.inner());
+            service.subscriptions.leave(identity);
         }
     }
 
@@ -219,108 +244,54 @@ impl Receptionist {
         &self,
         key: &ServiceKey<M>,
     ) -> Option<Arc<Service<M>>> {
-        self.environment.services.get_or_insert_with(key.name, || {
-            let (listing, _) = watch_channel::channel(Listing { actors: Vec::new() });
-            let state = Mutex::new(ServiceState::default());
-            Arc::new(Service { listing, state })
+        self.environment.services.open(key.name, |name| Service {
+            _name: name,
+            registrations: Roster::new(),
+            subscriptions: Roster::new(),
+            _message: PhantomData,
         })
     }
 }
 
-/// Identifies a subscriber by its reference, so each adapter of an actor counts separately.
-fn subscriber_id<M: Send + 'static>(subscriber: &ActorRef<M>) -> WatcherId {
-    let inner = subscriber.inner();
-    WatcherId::new(inner.environment(), inner.id())
-}
-
-/// Sends `subscriber` the latest listing whenever it has changed and the mailbox has capacity,
-/// until the subscriber terminates.
-async fn forward_listings<M: Send + 'static>(
-    mut listing: watch_channel::Receiver<Listing<M>>,
-    subscriber: ActorRef<Listing<M>>,
-) {
-    let forward = async {
-        loop {
-            let mut permit = Permit::new(&**subscriber.inner());
-            if permit.reserve().await.is_err() {
-                // The subscriber has stopped.
-                return;
-            }
-
-            let latest = listing.get_and_mark_seen();
-            // No retry: an adapter that failed to convert this listing would fail again.
-            drop(permit.push(Envelope::new(latest)));
-
-            if listing.changed().await.is_err() {
-                return;
-            }
-        }
-    };
-
-    let terminated = subscriber.terminated();
-    futures::future::select(std::pin::pin!(terminated), std::pin::pin!(forward)).await;
+impl<M> Subscription<M> {
+    /// Ends the task, and returns a future that completes when it has ended.
+    fn cancel(self) -> oneshot::Receiver<()> {
+        drop(self.cancel);
+        self.ended
+    }
 }
 
 impl<M: Send + 'static> Service<M> {
-    /// Adds `actor` to the listing. Returns `false` if it is already listed.
-    fn insert(&self, actor: &ActorRef<M>, watch: WatcherId) -> bool {
-        let mut state = self.state.lock();
-        let mut actors = self.listing.get().actors;
-        if actors.contains(actor) {
-            return false;
-        }
-
-        actors.push(actor.clone());
-        state.watches.push(watch);
-        let previous = self.listing.replace(Listing { actors });
-
-        // Drop outside the lock, as in `remove`.
-        drop(state);
-        drop(previous);
-
-        true
+    fn actors(&self) -> Vec<ActorRef<M>> {
+        self.registrations
+            .collect(|_, registration: &Registration<M>| registration.actor.clone())
     }
 
-    /// Removes the first matching actor and returns its watch, for the caller to cancel.
-    fn remove(&self, predicate: impl Fn(&ActorRef<M>, WatcherId) -> bool) -> Option<WatcherId> {
-        let mut state = self.state.lock();
-        let mut actors = self.listing.get().actors;
-        let index = actors
-            .iter()
-            .zip(&state.watches)
-            .position(|(actor, id)| predicate(actor, *id))?;
-
-        let removed = actors.remove(index);
-        let watch = state.watches.remove(index);
-        let previous = self.listing.replace(Listing { actors });
-        drop(state);
-
-        // Drop outside the lock: the last reference to an adapter also drops a user closure.
-        drop((removed, previous));
-        Some(watch)
-    }
-
-    fn has_watch(&self, watch: WatcherId) -> bool {
-        self.state.lock().watches.contains(&watch)
-    }
-
-    /// Replaces the forwarding task of `subscriber` with `task` and aborts the old one. Also
-    /// removes finished tasks.
-    fn replace_subscription(&self, subscriber: WatcherId, task: Option<AbortHandle>) {
-        let removed: Vec<_> = {
-            let mut state = self.state.lock();
-            let removed = state
-                .subscriptions
-                .extract_if(.., |(id, task)| *id == subscriber || task.is_finished())
-                .collect();
-            if let Some(task) = task {
-                state.subscriptions.push((subscriber, task));
+    /// Sends `subscriber` the latest listing whenever it has changed and the mailbox has capacity,
+    /// until the subscriber stops.
+    async fn forward_listings(&self, subscriber: &ActorRef<Listing<M>>) {
+        let mut changes = self.registrations.changes();
+        loop {
+            let mut permit = Permit::new(&**subscriber.inner());
+            if permit.reserve().await.is_err() {
+                return;
             }
-            removed
-        };
 
-        for (_, task) in &removed {
-            task.abort();
+            // In this order, so that a change in between leads to another listing.
+            changes.get_and_mark_seen();
+            let actors = self.actors();
+            let pause = Duration::from_millis(actors.len() as u64 / LISTED_ACTORS_PER_MILLISECOND);
+
+            // No retry: an adapter that failed to convert this listing would fail again.
+            drop(permit.push(Envelope::new(Listing { actors })));
+
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
+            }
+
+            if changes.changed().await.is_err() {
+                return;
+            }
         }
     }
 }

@@ -1,17 +1,21 @@
 //! Publish/subscribe topics, with a slow-subscriber policy per subscription.
 
 use std::fmt;
+use std::marker::PhantomData;
 use std::sync::{Arc, Weak};
 
 use futures::future::join_all;
 use thiserror::Error;
 use tokio::task::coop::consume_budget;
 
+use super::roster::{Identity, Roster};
 use crate::behavior::{Actor, AdapterError, Context};
 use crate::dead_letters::DeadLetterReason;
 use crate::environment::Environment;
-use crate::refs::{ActorRef, SendError, TrySendError, Watcher, WatcherId};
-use crate::sync::Mutex;
+#[cfg(feature = "remote")]
+use crate::refs::WatcherId;
+use crate::refs::{ActorRef, SendError, TrySendError};
+use crate::service_registry::Name;
 use crate::system::System;
 
 /// The policy that applies when a subscriber's mailbox is full.
@@ -46,42 +50,52 @@ pub struct PublishReport {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TopicError {
-    /// The system has reached its limit of 65,536 topics and service keys. Use one topic per
-    /// category of events, not one per actor.
+    /// The system has reached its limit of 65,536 topics and service keys that are in use at once.
+    /// A topic is freed when it has neither a handle nor a subscriber.
     #[error("cannot create the topic: the limit of 65,536 topics and service keys is reached")]
     TooManyNames,
 }
 
-struct Subscriber<M> {
+/// What the roster of a topic stores for a subscriber.
+struct Subscription<M> {
     actor: ActorRef<M>,
     on_slow: SlowSubscriber,
-    watch: WatcherId,
-    /// The actor that owns the adapter, if the subscription was created by `subscribe_as`.
-    adapter_owner: Option<WatcherId>,
+    /// A topic stays in use for as long as it has a subscriber.
+    _topic: Topic<M>,
+}
+
+/// A subscriber that a message is being published to.
+struct Recipient<M> {
+    identity: Identity,
+    actor: ActorRef<M>,
+    on_slow: SlowSubscriber,
 }
 
 struct Shared<M> {
-    name: Box<str>,
-    /// The system's shared state. The reference is weak because that state owns the topic.
-    environment: Weak<Environment>,
-    subscribers: Mutex<Vec<Subscriber<M>>>,
+    name: Name,
+    subscribers: Arc<Roster>,
+    _message: PhantomData<ActorRef<M>>,
 }
 
 /// A handle to a publish/subscribe topic. See [`System::topic`].
 ///
 /// The handle is cheap to clone. Each subscriber receives the messages of one publisher in order.
 #[doc(alias = "PubSub", alias = "EventStream")]
-pub struct Topic<M>(Arc<Shared<M>>);
+pub struct Topic<M> {
+    shared: Arc<Shared<M>>,
+    /// The system's shared state. The reference is weak because that state may own this handle.
+    environment: Weak<Environment>,
+}
 
 impl<M: Clone + Send + 'static> Topic<M> {
     /// Subscribes `actor` until it terminates or unsubscribes. Subscribing again replaces its
     /// `on_slow` policy.
     ///
-    /// The subscription survives restarts. For an actor with a different message type, use
-    /// [`subscribe_as`](Self::subscribe_as): creating an adapter in `started` and passing it to
-    /// this method would add another subscriber on every restart.
+    /// The subscription survives restarts. The [adapters](Context::adapt) that a `started` hook
+    /// subscribes replace those that the previous instance's hook has subscribed to topics of this
+    /// message type, so a restart neither misses nor repeats a message.
     pub fn subscribe(&self, actor: &ActorRef<M>, on_slow: SlowSubscriber) {
-        self.add(actor, on_slow, None);
+        self.add(Identity::of(&**actor.inner()), actor, on_slow);
     }
 
     /// Subscribes the actor of `ctx`, converting each message with `convert`.
@@ -97,58 +111,32 @@ impl<M: Clone + Send + 'static> Topic<M> {
         on_slow: SlowSubscriber,
         convert: impl Fn(M) -> A::Msg + Send + Sync + 'static,
     ) -> Result<(), AdapterError> {
-        let myself = ctx.myself();
-        let owner = WatcherId::new(myself.inner().environment(), myself.id());
-        self.add(&ctx.adapt(convert)?, on_slow, Some(owner));
+        let adapter = ctx.adapt(convert)?;
+        self.add(Identity::of_owner(&**adapter.inner()), &adapter, on_slow);
         Ok(())
     }
 
-    fn add(&self, actor: &ActorRef<M>, on_slow: SlowSubscriber, adapter_owner: Option<WatcherId>) {
-        let environment = actor.inner().environment();
-        let watch = WatcherId::new(environment, environment.next_id());
-        let subscriber = Subscriber {
+    fn add(&self, identity: Identity, actor: &ActorRef<M>, on_slow: SlowSubscriber) {
+        let subscription = Box::new(Subscription {
             actor: actor.clone(),
             on_slow,
-            watch,
-            adapter_owner,
-        };
-
-        // Replace atomically, so that no message is missed or delivered twice.
-        let is_replaced = |entry: &Subscriber<M>| {
-            let has_same_owner = adapter_owner.is_some() && entry.adapter_owner == adapter_owner;
-            has_same_owner || entry.actor == *actor
-        };
-        let replaced = self.0.replace(is_replaced, Some(subscriber));
-        self.unwatch_all(replaced);
-
-        let shared = Arc::downgrade(&self.0);
-        let on_terminated = move |_| {
-            if let Some(shared) = shared.upgrade() {
-                drop(shared.replace(|entry| entry.watch == watch, None));
-            }
-        };
-        actor.inner().watch(Watcher {
-            id: watch,
-            callback: Box::new(on_terminated),
+            _topic: self.clone(),
         });
 
-        // A concurrent `unsubscribe` may have run before the watch was installed.
-        let has_watch = |entry: &Subscriber<M>| entry.watch == watch;
-        if !self.0.subscribers.lock().iter().any(has_watch) {
-            actor.inner().unwatch(watch);
-        }
+        let subscribers = &self.shared.subscribers;
+        subscribers.join(identity, &actor.to_any_actor(), subscription);
     }
 
     /// Unsubscribes `actor`.
     pub fn unsubscribe(&self, actor: &ActorRef<M>) {
-        let removed = self.0.replace(|entry| entry.actor == *actor, None);
-        self.unwatch_all(removed);
+        let identity = Identity::of(&**actor.inner());
+        self.shared.subscribers.leave(identity);
     }
 
     /// Returns the number of subscribers.
     #[must_use]
     pub fn subscriber_count(&self) -> usize {
-        self.0.subscribers.lock().len()
+        self.shared.subscribers.len()
     }
 
     /// Sends a clone of `message` to every subscriber.
@@ -162,7 +150,7 @@ impl<M: Clone + Send + 'static> Topic<M> {
     /// the message. The future may also yield before it sends anything. If it is dropped then, no
     /// subscriber receives the message.
     pub async fn publish(&self, message: M) -> PublishReport {
-        self.publish_to(|_| true, message).await
+        self.publish_to_others(None, message).await
     }
 
     /// Like `publish`, but skips the adapter of `excluded_owner`. This keeps a message from another
@@ -173,89 +161,79 @@ impl<M: Clone + Send + 'static> Topic<M> {
         excluded_owner: WatcherId,
         message: M,
     ) -> PublishReport {
-        let is_included = |entry: &Subscriber<M>| entry.adapter_owner != Some(excluded_owner);
-        self.publish_to(is_included, message).await
+        let excluded = Identity::AdapterOf(excluded_owner);
+        self.publish_to_others(Some(excluded), message).await
     }
 
     #[cfg(feature = "remote")]
     pub(crate) fn name(&self) -> &str {
-        &self.0.name
+        self.shared.name.as_str()
     }
 
-    async fn publish_to(
-        &self,
-        predicate: impl Fn(&Subscriber<M>) -> bool,
-        message: M,
-    ) -> PublishReport {
+    async fn publish_to_others(&self, excluded: Option<Identity>, message: M) -> PublishReport {
         // Without this, a publish loop that never waits for a subscriber would never yield.
         consume_budget().await;
 
         let mut report = PublishReport::default();
         let mut waiting = Vec::new();
         let mut to_remove = Vec::new();
-        for (actor, on_slow) in self.matching_subscribers(predicate) {
-            match (actor.try_tell(message.clone()), on_slow) {
+        for recipient in self.recipients() {
+            if Some(recipient.identity) == excluded {
+                continue;
+            }
+
+            match (recipient.actor.try_tell(message.clone()), recipient.on_slow) {
                 (Ok(()), _) => report.delivered += 1,
-                (Err(TrySendError::Stopped(_)), _) => to_remove.push(actor),
+                (Err(TrySendError::Stopped(_)), _) => to_remove.push(recipient.identity),
                 (Err(TrySendError::Full(message)), SlowSubscriber::Remove) => {
-                    self.record_missed(&actor, Some(message));
-                    to_remove.push(actor);
+                    self.record_missed(&recipient.actor, Some(message));
+                    to_remove.push(recipient.identity);
                 }
                 (Err(TrySendError::Full(message)), SlowSubscriber::Wait) => {
-                    waiting.push((actor, message));
+                    waiting.push((recipient, message));
                 }
                 (Err(error), _) => {
                     report.missed += 1;
-                    self.record_missed(&actor, error.into_message());
+                    self.record_missed(&recipient.actor, error.into_message());
                 }
             }
         }
 
-        let sends = waiting.into_iter().map(async |(actor, message)| {
-            let result = actor.tell(message).await;
-            (actor, result)
+        let sends = waiting.into_iter().map(async |(recipient, message)| {
+            let result = recipient.actor.tell(message).await;
+            (recipient, result)
         });
-        for (actor, result) in join_all(sends).await {
+        for (recipient, result) in join_all(sends).await {
             match result {
                 Ok(()) => report.delivered += 1,
-                Err(SendError::Stopped(_)) => to_remove.push(actor),
+                Err(SendError::Stopped(_)) => to_remove.push(recipient.identity),
                 Err(error) => {
                     report.missed += 1;
-                    self.record_missed(&actor, error.into_message());
+                    self.record_missed(&recipient.actor, error.into_message());
                 }
             }
         }
 
         report.removed = to_remove.len();
-        for actor in &to_remove {
-            self.unsubscribe(actor);
+        for identity in to_remove {
+            self.shared.subscribers.leave(identity);
         }
 
         report
     }
 
-    fn unwatch_all(&self, removed: Vec<Subscriber<M>>) {
-        for entry in removed {
-            entry.actor.inner().unwatch(entry.watch);
-        }
-    }
-
-    fn matching_subscribers(
-        &self,
-        predicate: impl Fn(&Subscriber<M>) -> bool,
-    ) -> Vec<(ActorRef<M>, SlowSubscriber)> {
-        let subscribers = self.0.subscribers.lock();
-        subscribers
-            .iter()
-            .filter(|entry| predicate(entry))
-            .map(|entry| (entry.actor.clone(), entry.on_slow))
-            .collect()
+    fn recipients(&self) -> Vec<Recipient<M>> {
+        let to_recipient = |identity, subscription: &Subscription<M>| Recipient {
+            identity,
+            actor: subscription.actor.clone(),
+            on_slow: subscription.on_slow,
+        };
+        self.shared.subscribers.collect(to_recipient)
     }
 
     fn record_missed(&self, actor: &ActorRef<M>, message: Option<M>) {
         // Fall back to the subscriber's system if the topic's system has been dropped.
         let environment = self
-            .0
             .environment
             .upgrade()
             .unwrap_or_else(|| Arc::clone(actor.inner().environment()));
@@ -269,34 +247,16 @@ impl<M: Clone + Send + 'static> Topic<M> {
     }
 }
 
-impl<M> Shared<M> {
-    /// Removes the matching subscribers and adds `replacement`. Returns the removed entries to be
-    /// dropped outside the lock, because the last reference to an adapter also drops a user
-    /// closure.
-    fn replace(
-        &self,
-        predicate: impl Fn(&Subscriber<M>) -> bool,
-        replacement: Option<Subscriber<M>>,
-    ) -> Vec<Subscriber<M>> {
-        let mut subscribers = self.subscribers.lock();
-        let removed = subscribers
-            .extract_if(.., |entry| predicate(entry))
-            .collect();
-        subscribers.extend(replacement);
-        removed
-    }
-}
-
 impl System {
     /// Returns the topic with this `name` and message type, creating it if necessary.
     ///
-    /// Topics with the same name but different message types are independent.
+    /// Topics with the same name but different message types are independent. A topic is freed when
+    /// it has neither a handle nor a subscriber.
     ///
     /// # Errors
     ///
     /// Returns [`TopicError::TooManyNames`] if the system already has 65,536 topics and service
-    /// keys. Topics live as long as the system, so use one per category of events, not one per
-    /// actor.
+    /// keys in use.
     ///
     /// # Examples
     ///
@@ -316,29 +276,31 @@ impl System {
     /// ```
     pub fn topic<M: Clone + Send + 'static>(&self, name: &str) -> Result<Topic<M>, TopicError> {
         let environment = self.environment();
-        let create = || {
-            Topic(Arc::new(Shared {
-                name: name.into(),
-                environment: Arc::downgrade(environment),
-                subscribers: Mutex::new(Vec::new()),
-            }))
+        let create = |name| Shared {
+            name,
+            subscribers: Roster::new(),
+            _message: PhantomData,
         };
 
-        environment
-            .services
-            .get_or_insert_with(name, create)
-            .ok_or(TopicError::TooManyNames)
+        let shared = environment.services.open(name, create);
+        Ok(Topic {
+            shared: shared.ok_or(TopicError::TooManyNames)?,
+            environment: Arc::downgrade(environment),
+        })
     }
 }
 
 impl<M> Clone for Topic<M> {
     fn clone(&self) -> Self {
-        Self(Arc::clone(&self.0))
+        Self {
+            shared: Arc::clone(&self.shared),
+            environment: Weak::clone(&self.environment),
+        }
     }
 }
 
 impl<M> fmt::Debug for Topic<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Topic({})", self.0.name)
+        write!(f, "Topic({})", self.shared.name.as_str())
     }
 }

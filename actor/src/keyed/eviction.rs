@@ -6,17 +6,18 @@
 //! 1968). An exact order would need a shared write for each message, or a sort of all actors.
 
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::activity::Activity;
 use crate::runtime::CELL_REFS_HELD_BY_TASK;
 use crate::sync::Mutex;
 use crate::tree::{ActorState, AnyCell, flag};
 
-/// The most actors that one activation inspects. If all were used, it passivates the last one.
+/// The most actors that one activation inspects. If all were used, it passivates the last one,
+/// unless that has a busy descendant.
 const MAX_INSPECTED: usize = 16;
 
 /// The evicted actors that one activation tries to remove. More than one, to catch up.
@@ -39,11 +40,13 @@ struct Lists {
 
 struct Active {
     actor: Weak<dyn AnyCell>,
-    /// The number of messages that the actor had handled when it was last found in use.
-    handled: u64,
+    /// The [`Activity::use_count`] when the actor was last found in use.
+    use_count: u64,
     used_at: Instant,
     /// Whether it was found in use since an activation last inspected it.
     is_referenced: bool,
+    /// Whether the last inspection found a descendant in the middle of its work.
+    has_busy_descendant: bool,
 }
 
 impl Active {
@@ -64,9 +67,10 @@ impl Active {
             return None;
         }
 
-        let handled = header.stats.handled.load(Ordering::Relaxed);
-        if handled > self.handled || actor.load() > 0 || header.has_flag(flag::HAS_TIMER) {
-            self.handled = handled;
+        let activity = Activity::of(&*actor);
+        self.has_busy_descendant = activity.has_busy_descendant;
+        if activity.has_work || activity.use_count != self.use_count {
+            self.use_count = activity.use_count;
             self.used_at = now;
             self.is_referenced = true;
         }
@@ -104,7 +108,7 @@ impl Eviction {
 
             if let Some(candidate) = oldest.inspect(now) {
                 let was_referenced = std::mem::take(&mut oldest.is_referenced);
-                if was_referenced && step < MAX_INSPECTED {
+                if oldest.has_busy_descendant || (was_referenced && step < MAX_INSPECTED) {
                     lists.active.push_back(oldest);
                     continue;
                 }
@@ -117,9 +121,10 @@ impl Eviction {
         lists.active.push_back(Active {
             actor: Arc::downgrade(actor),
             // The message that activates an actor does not show that it will be used again.
-            handled: actor.header().stats.handled.load(Ordering::Relaxed) + 1,
+            use_count: actor.header().use_count().wrapping_add(1),
             used_at: now,
             is_referenced: false,
+            has_busy_descendant: false,
         });
 
         for _ in 0..lists.evicted.len().min(REMOVALS_PER_ACTIVATION) {

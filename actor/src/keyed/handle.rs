@@ -51,9 +51,9 @@ pub(super) type ValidateKeyFn<K> = dyn Fn(&K) -> Result<(), String> + Send + Syn
 ///
 /// An idle actor is [passivated](crate::Context::passivate). Its references stay valid: the next
 /// message activates a new instance, and no message is lost. An actor must therefore load its
-/// state in `started` and persist it before replying. Its intervals and children stop with the
-/// instance. A passivated actor with no remaining references is removed entirely, along with its
-/// watches.
+/// state in `started` and persist it before replying. It is idle only if its descendants are too,
+/// and they stop with the instance, as its intervals do. A passivated actor with no remaining
+/// references is removed entirely, along with its watches.
 ///
 /// A keyed actor terminates like any other: when it [stops](crate::Context::stop) itself, when it
 /// is stopped, or when it exceeds the restart limit of its [strategy]. Sends to its references then

@@ -1,5 +1,6 @@
 //! Keyed actors (virtual actors): one per key, activated on demand and passivated when idle.
 
+mod activity;
 mod eviction;
 mod handle;
 mod spawn;

@@ -87,8 +87,9 @@ where
     A: Actor,
 {
     /// Sets how long an actor may be idle before it is passivated. Passivation can happen up to
-    /// half of `idle_timeout` later. Tasks, streams and timers that fire once keep an actor active.
-    /// Intervals and children do not.
+    /// half of `idle_timeout` later. Messages, tasks, streams, timers that fire once and a pending
+    /// [idle timeout](Context::set_idle_timeout) keep an actor active, and so do those of its
+    /// descendants. The ticks of intervals do not.
     ///
     /// Default: 2 minutes, which keeps frequently used actors active and soon frees those that
     /// served a single request.
@@ -101,7 +102,8 @@ where
     ///
     /// Above the limit, each activation passivates an actor that was not used recently, as soon as
     /// that is idle. The limit is soft: no activation is refused, so it is exceeded while actors
-    /// are busy. The messages of that actor's pending timers become dead letters.
+    /// or their descendants have a message, a task or a stream. The messages of their pending
+    /// timers become dead letters.
     ///
     /// Default: 100,000, which takes a few hundred megabytes in addition to the actors' own
     /// state.

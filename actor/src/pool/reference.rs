@@ -81,6 +81,10 @@ impl<M: Send + 'static> AnyActor for PoolRef<M> {
         Arc::clone(&self.supervisor).kill();
     }
 
+    fn restart(self: Arc<Self>) {
+        Arc::clone(&self.supervisor).restart();
+    }
+
     fn is_stopped(&self) -> bool {
         self.supervisor.is_stopped() || self.shared.availability.is_closed()
     }

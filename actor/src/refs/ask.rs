@@ -124,17 +124,16 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
     }
 
     /// Returns an ask that does not borrow its reference, so that it can run in a task. This costs
-    /// as much as cloning the reference.
+    /// as much as cloning the reference. An actor that wants the result as a message can use
+    /// [`Context::pipe_ask`](crate::Context::pipe_ask) instead.
     ///
     /// ```
     /// # use greenroom::prelude::*;
     /// # struct Rates;
     /// # #[actor] impl Rates { #[message] fn rate(&mut self) -> u32 { 7 } }
-    /// # enum ShopMsg { Rated(Result<Result<u32, AskError>, Failure>) }
-    /// # fn demo<A: Actor<Msg = ShopMsg>>(
-    /// #     ctx: &mut Context<A>, rates: &ActorRef<RatesMsg>) -> ActorResult {
-    /// ctx.pipe_to_self(rates.rate().into_owned(), ShopMsg::Rated)?;
-    /// # Ok(()) }
+    /// # fn demo(rates: &ActorRef<RatesMsg>) {
+    /// let rate = tokio::spawn(rates.rate().into_owned());
+    /// # drop(rate) }
     /// ```
     pub fn into_owned(mut self) -> Ask<'static, M, R> {
         // What remains of `self` is a finished ask, whose destructor does nothing.
@@ -149,6 +148,24 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
             request,
             slot: Arc::clone(&self.slot),
             timing: mem::take(&mut self.timing),
+        }
+    }
+
+    /// Sends the message without waiting for the first poll, for an ask that a task will await.
+    /// After an error, the ask must not be polled.
+    pub(crate) fn send_now(&mut self) -> Result<(), AskError> {
+        if self.request.stage != Stage::Unsent {
+            return Ok(());
+        }
+
+        let limits = &self.slot.limits;
+        match self.request.send(&self.slot, limits, &mut self.timing) {
+            // Unlike the current handler, the task can wait for capacity.
+            Err(AskError::SelfFull) => {
+                self.request.stage = Stage::Unsent;
+                Ok(())
+            }
+            result => result,
         }
     }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use super::start_claims::StartClaims;
 use super::wait::WaitTarget;
 use crate::environment::Environment;
 use crate::id::{ActorId, ActorPath};
@@ -92,6 +93,11 @@ pub(crate) trait AnyActor: Send + Sync {
     /// Returns this actor's position below `supervisor`, an actor of the same system. Returns
     /// `None` if it is elsewhere in the tree, or is not a local actor.
     fn branch_of(&self, _supervisor: ActorId) -> Option<Branch> {
+        None
+    }
+
+    /// Returns the claims of this actor, if it is a local one whose `started` hook is running.
+    fn claims_while_starting(&self) -> Option<&StartClaims> {
         None
     }
 

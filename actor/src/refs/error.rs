@@ -221,7 +221,7 @@ pub enum AskError {
     SelfFull,
     /// Refused: the handlers of these local actors awaited each other's asks. The first actor is
     /// the caller, each asked the next, and the last asked the first. Replace one of the asks with
-    /// a tell, or run it with [`Context::pipe_to_self`](crate::Context::pipe_to_self).
+    /// a tell, or run it with [`Context::pipe_ask`](crate::Context::pipe_ask).
     // A pointer to a slice would enlarge the result of every ask.
     #[error("the ask would deadlock, because actors wait for each other: {}", describe_cycle(.0))]
     Cycle(Arc<Vec<ActorPath>>),

@@ -18,6 +18,7 @@ mod resilience;
 #[cfg(feature = "tower")]
 mod service;
 mod sink;
+mod start_claims;
 #[cfg(any(feature = "axum", feature = "tonic"))]
 mod status;
 mod tell;
@@ -44,6 +45,7 @@ pub use resilience::{
 #[cfg(feature = "tower")]
 pub use service::{ActorService, ServiceAsk};
 pub use sink::ActorSink;
+pub(crate) use start_claims::{ClaimScope, Claimable, StartClaims, Ticket};
 pub use tell::Tell;
 pub(crate) use wait::WaitTarget;
 

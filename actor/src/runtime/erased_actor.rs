@@ -15,7 +15,7 @@ use std::task::{self, Poll};
 use futures::future::BoxFuture;
 
 use crate::behavior::{Actor, Context, Passivation, SelfStop, Tasks};
-use crate::failure::ActorResult;
+use crate::failure::{ActorResult, Failure};
 use crate::mailbox::Attachment;
 use crate::refs::Branch;
 use crate::signal::{Signal, StopReason};
@@ -98,7 +98,13 @@ pub(super) trait ErasedActor: Send {
 
     // The remaining methods forward to the `Context` members of the same name.
 
+    fn on_started(&mut self);
+
     fn self_stop(&self) -> Option<SelfStop>;
+
+    fn finish_reason(&self) -> Option<&str>;
+
+    fn take_pending_failure(&mut self) -> Option<Failure>;
 
     fn request_passivation(&mut self, passivation: Passivation);
 
@@ -211,8 +217,20 @@ impl<A: Actor> ErasedActor for TypedState<A> {
         Some(&mut self.ctx.extras.as_mut()?.tasks)
     }
 
+    fn on_started(&mut self) {
+        self.ctx.on_started();
+    }
+
     fn self_stop(&self) -> Option<SelfStop> {
         self.ctx.self_stop
+    }
+
+    fn finish_reason(&self) -> Option<&str> {
+        self.ctx.finish_reason()
+    }
+
+    fn take_pending_failure(&mut self) -> Option<Failure> {
+        self.ctx.take_pending_failure()
     }
 
     fn request_passivation(&mut self, passivation: Passivation) {

@@ -10,6 +10,7 @@ use tokio::task::coop;
 use tracing::Span;
 
 use super::interrupt::{HookKind, Interrupt, interruptible};
+use super::pool_worker::poll_pool_worker;
 use super::task::{ActorTask, Lifecycle, TaskCore};
 use crate::behavior::{self, Actor, Passivation, SelfStop};
 use crate::dead_letters::DeadLetterReason;
@@ -51,7 +52,7 @@ pub(super) enum Exit {
     TimedOut(Failure),
     /// The factory or `started` failed.
     StartFailed(Failure),
-    /// A child's failure was escalated.
+    /// A child's failure was escalated, or a call on the context has exceeded a limit.
     Escalated(Failure),
     /// The instance was stopped to restart with its siblings. `forced` is set if its hook was
     /// interrupted.
@@ -379,6 +380,8 @@ impl<A: Actor> ActorTask<A> {
     /// with the mailbox to be woken by the next message. Is ready if a control flag is set.
     #[inline]
     fn poll_idle(&mut self) -> Poll<()> {
+        self.typed.ctx.record_idle();
+
         let header = &self.typed.ctx.cell.header;
         self.core.sampler.end_slice(&header.stats);
         self.core.current.time_slice = TimeSlice::default();
@@ -478,6 +481,7 @@ impl<'a> Lifecycle<'a> {
 
         if header.clear_flags(flag::ESCALATED) != 0
             && let Some(failure) = take_escalated_failure(&*self.core.cell)
+                .or_else(|| self.actor.take_pending_failure())
         {
             return Err(Exit::Escalated(failure));
         }

@@ -308,6 +308,7 @@ impl<'a> Lifecycle<'a> {
 
         self.core.current.recorder.end_handler();
         self.core.current.hook = HookKind::Handler;
+        self.actor.on_started();
         if let Some(ready) = self.core.ready.take() {
             drop(ready.send(Ok(())));
         }
@@ -374,12 +375,18 @@ impl<'a> Lifecycle<'a> {
             }
             Exit::Killed => self.terminate(StopReason::Killed, StopHooks::Skip).await,
             Exit::Finished if is_permanent => {
-                let failure = Failure::message("permanent child stopped itself");
+                let failure = Failure::message(match self.actor.finish_reason() {
+                    Some(reason) => format!("permanent child stopped itself: {reason}"),
+                    None => "permanent child stopped itself".to_owned(),
+                });
                 let health = InstanceHealth::Stoppable;
-                self.report_failure(failure, StopReason::Finished, health, StopHooks::Run)
+                self.report_failure(failure, self.self_stop_reason(), health, StopHooks::Run)
                     .await
             }
-            Exit::Finished => self.terminate(StopReason::Finished, StopHooks::Run).await,
+            Exit::Finished => {
+                self.terminate(self.self_stop_reason(), StopHooks::Run)
+                    .await
+            }
             Exit::Failed(failure) => {
                 let health = InstanceHealth::after(&failure);
                 let hooks = match health {
@@ -468,11 +475,11 @@ impl<'a> Lifecycle<'a> {
     /// Stops the instance to restart together with its siblings.
     async fn join_group_restart(&mut self, hooks: StopHooks) -> AfterExit {
         // Read first, because stopping the instance clears its request to stop.
-        let is_self_stopping = self.is_self_stopping();
+        let self_stop_reason = self.is_self_stopping().then(|| self.self_stop_reason());
         self.stop_instance(&StopReason::Stopped, hooks).await;
 
-        if is_self_stopping {
-            return AfterExit::Terminate(StopReason::Finished);
+        if let Some(reason) = self_stop_reason {
+            return AfterExit::Terminate(reason);
         }
 
         self.wait_for_restart(RestartWait::Supervisor, StopReason::Stopped)
@@ -628,6 +635,14 @@ impl<'a> Lifecycle<'a> {
 
         self.stop_instance(&stop_reason, hooks).await;
         AfterExit::Terminate(stop_reason)
+    }
+
+    /// Returns the stop reason of an instance that has stopped itself.
+    pub(super) fn self_stop_reason(&self) -> StopReason {
+        match self.actor.finish_reason() {
+            Some(reason) => StopReason::FinishedWith(Arc::new(reason.to_owned())),
+            None => StopReason::Finished,
+        }
     }
 
     /// Returns whether the actor has stopped itself for good.

@@ -15,7 +15,6 @@ use crate::mailbox::MailboxPolicy;
 use crate::refs::{AnyActor, current_actor};
 use crate::signal::StopReason;
 use crate::tree::{ActorCell, AnyCell, CellHeader, ChildSpec, flag};
-use crate::watchdog::{Activity, BlockingCheck};
 
 /// An actor that runs only while [`run_until`](Self::run_until) is polled.
 ///
@@ -55,10 +54,9 @@ impl<A: Actor> Unsupervised<A> {
             ..MailboxPolicy::default()
         };
         let cell = ActorCell::new(policy, header, A::describe);
-        let activity = Activity::new(cell.to_any_cell() as _, BlockingCheck::Disabled);
 
         Self {
-            task: ActorTask::new(cell, FirstStart::Done(instance), &activity),
+            task: ActorTask::new(cell, FirstStart::Done(instance)),
             relay: Arc::default(),
         }
     }
@@ -96,7 +94,15 @@ impl<A: Actor> Unsupervised<A> {
                 // There is no factory for another instance, so this one goes on.
                 Some(Exit::Passivated) => self.task.typed.ctx.self_stop = None,
                 Some(Exit::Killed) => self.terminate(&StopReason::Killed),
-                Some(Exit::Finished) => self.terminate(&StopReason::Finished),
+                Some(Exit::Finished) => {
+                    let reason = self.task.lifecycle().self_stop_reason();
+                    self.terminate(&reason);
+                }
+                Some(Exit::Restarted { .. }) => {
+                    return Err(Failure::message(
+                        "a `TestActor` has no factory, so it cannot restart",
+                    ));
+                }
                 Some(_) => {
                     let reason = self.task.lifecycle().requested_stop_reason();
                     self.terminate(&reason);

@@ -22,7 +22,7 @@ use crate::mailbox::{
     RefusalReason, Refused, Reservation, SignalPayload, SupersededFlag, attach_current_span,
 };
 use crate::refs::{
-    ActorRef, AnyActor, Branch, Deliver, Undelivered, WaitTarget, Watcher, WatcherId,
+    ActorRef, AnyActor, Branch, Deliver, StartClaims, Undelivered, WaitTarget, Watcher, WatcherId,
 };
 use crate::signal::{Signal, StopReason, Terminated};
 use crate::supervision::RestartType;
@@ -336,6 +336,10 @@ impl<M: Send + 'static> AnyActor for ActorCell<M> {
 
     fn branch_of(&self, supervisor: ActorId) -> Option<Branch> {
         self.header.branch_of(supervisor)
+    }
+
+    fn claims_while_starting(&self) -> Option<&StartClaims> {
+        self.header.claims_while_starting()
     }
 
     fn add_wait_target(&self, target: Arc<WaitTarget>) {

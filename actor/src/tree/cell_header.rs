@@ -15,14 +15,15 @@ use super::children::Children;
 use super::command::{ChildEvent, Command};
 use super::handler_timer::HandlerTimer;
 use super::insiders::AwaitedAncestor;
-use super::stats::ActorStats;
+use super::stats::{ActorState, ActorStats};
 use super::stop_timer::StopTimer;
+use super::usage::Usage;
 use super::wait_targets::WaitTargets;
 use crate::environment::Environment;
 use crate::failure::{Failure, suppress_panic};
 use crate::id::{ActorId, ActorPath};
 use crate::lost_work::Loss;
-use crate::refs::WatcherId;
+use crate::refs::{StartClaims, WatcherId};
 use crate::signal::{StopReason, Terminated};
 use crate::supervision::{RestartSettings, RestartType};
 use crate::sync::Mutex;
@@ -45,7 +46,7 @@ pub(crate) mod flag {
     pub(crate) const HALT: u32 = 1 << 5;
     /// A grace period has expired: stop the instance at the next await point.
     pub(crate) const FORCE_HALT: u32 = 1 << 6;
-    /// A child's escalated failure is pending.
+    /// A failure is pending: the escalated one of a child, or that of a call on the context.
     pub(crate) const ESCALATED: u32 = 1 << 7;
     /// The instance is stopping or has stopped, so no children may be spawned. Written under the
     /// `children` lock.
@@ -62,7 +63,7 @@ pub(crate) mod flag {
     pub(crate) const EVICT: u32 = 1 << 13;
     /// Like `EVICT`, but the instance waits only for the tasks that return a result to it.
     pub(crate) const MOVE: u32 = 1 << 14;
-    /// The actor is keyed, and has a timer that fires once.
+    /// The actor has a timer that fires once, or an idle timeout that has not expired.
     pub(crate) const HAS_TIMER: u32 = 1 << 15;
     /// The actor itself has asked for the `STOP`.
     pub(crate) const SELF_STOP: u32 = 1 << 16;
@@ -157,6 +158,8 @@ pub(crate) struct Links {
     pub(crate) children: Mutex<Option<Box<Children>>>,
     pub(crate) watchers: Mutex<Watchers>,
     pub(crate) wait_targets: Mutex<WaitTargets>,
+    pub(super) usage: OnceBox<Usage>,
+    start_claims: OnceBox<StartClaims>,
     settings: Option<Box<ActorSettings>>,
 }
 
@@ -290,6 +293,16 @@ impl CellHeader {
     pub(crate) fn has_children(&self) -> bool {
         self.with_children(|children| !children.is_empty())
             .unwrap_or(false)
+    }
+
+    /// Returns what the actor's `started` hooks have subscribed or registered, if anything.
+    pub(crate) fn start_claims(&self) -> Option<&StartClaims> {
+        self.used_links()?.start_claims.get()
+    }
+
+    pub(super) fn claims_while_starting(&self) -> Option<&StartClaims> {
+        let is_starting = self.stats.state() == ActorState::Starting;
+        is_starting.then(|| self.links().start_claims.get_or_init(Box::default))
     }
 
     pub(crate) fn settings(&self) -> Option<&ActorSettings> {

@@ -78,6 +78,9 @@ impl Command {
 type Script =
     Box<dyn for<'a> FnOnce(&'a mut Context<TestActor>) -> BoxFuture<'a, ActorResult> + Send>;
 
+/// A call on the context of a `TestActor`, as one case in a table.
+pub(crate) type ContextCall = fn(&mut Context<TestActor>);
+
 /// Returns a command that runs `script` in the handler.
 pub(crate) fn exec<F>(script: F) -> Command
 where

@@ -96,32 +96,37 @@ async fn start(dir: &Path, id: u8) -> (Cluster, DurableEntities<Customer>, Sagas
     (cluster, customers, orders)
 }
 
-#[tokio::test]
-async fn listed_commands_decide_all_work_in_doubt() {
-    let dir = TempDir::new().unwrap();
-    let [north, south] = ["north", "south"].map(ParticipantKey::<()>::from_static);
-    let resource = Arc::<Resource>::default();
+const NORTH: ParticipantKey<()> = ParticipantKey::from_static("north");
+const SOUTH: ParticipantKey<()> = ParticipantKey::from_static("south");
 
-    let (cluster, customers, orders) = start(dir.path(), 0).await;
-    customers.get("ann").greet().await.unwrap();
+/// Runs a cluster in `dir` that starts a task and three sagas, and commits at `north`.
+async fn run_lost_cluster(dir: &Path, north: Arc<Resource>) -> Result<(), Failure> {
+    let (cluster, customers, orders) = start(dir, 0).await;
+    customers.get("ann").greet().await?;
     for id in ["-ann's", "bob", "cem"] {
-        orders.start(id, ()).await.unwrap();
+        orders.start(id, ()).await?;
     }
+
+    cluster.participant(&NORTH, north).await?;
     cluster
-        .participant(&north, Arc::clone(&resource))
-        .await
-        .unwrap();
-    cluster
-        .participant::<Resource>(&south, Arc::default())
-        .await
-        .unwrap();
-    let coordinator = cluster.coordinator().await.unwrap();
-    let transaction = coordinator.begin().enlist(&north, &()).enlist(&south, &());
-    transaction.commit().await.unwrap();
+        .participant::<Resource>(&SOUTH, Arc::default())
+        .await?;
+    let coordinator = cluster.coordinator().await?;
+    let transaction = coordinator.begin().enlist(&NORTH, &()).enlist(&SOUTH, &());
+    transaction.commit().await?;
 
     let listed = in_process::cli(&cluster).ok("in-doubt").await;
     assert_contains(&listed, &["nothing is in doubt"]);
-    cluster.system().shutdown().await.unwrap();
+    Ok(cluster.system().shutdown().await?)
+}
+
+#[tokio::test]
+async fn listed_commands_decide_all_work_in_doubt() {
+    let dir = TempDir::new().unwrap();
+    let resource = Arc::<Resource>::default();
+    run_lost_cluster(dir.path(), Arc::clone(&resource))
+        .await
+        .unwrap();
 
     // North has only voted, and south does not run.
     force_new_cluster(dir.path(), 1).await.unwrap();
@@ -133,7 +138,7 @@ async fn listed_commands_decide_all_work_in_doubt() {
         customers.get("bob").forget_after(seconds).await.unwrap();
     }
     cluster
-        .participant(&north, Arc::clone(&resource))
+        .participant(&NORTH, Arc::clone(&resource))
         .await
         .unwrap();
     let cli = in_process::cli(&cluster);

@@ -68,7 +68,7 @@ impl<S: Scores> Room<S> {
 
 #[cfg(test)]
 mod tests {
-    use greenroom::testkit::{self, Probe};
+    use greenroom::testkit::{self, Probe, TestActor};
 
     use super::*;
     use crate::bot::Bot;
@@ -106,17 +106,19 @@ mod tests {
     #[test]
     fn player_is_in_the_room_once_and_until_it_terminates() {
         testkit::run(1, async |system| {
-            let room = start(&system, MemoryScores::default).await;
-            let bot = system.spawn("bot", || Bot { guess: 4 }).await.unwrap();
-            assert_eq!(room.join(bot.narrow()).await.unwrap(), 1);
-            assert_eq!(room.join(bot.narrow()).await.unwrap(), 1);
-
-            bot.stop();
-            bot.terminated().await;
+            let mut room = TestActor::new(&system, Room::new(MemoryScores::default()));
 
             // A probe can stand for any actor of a protocol.
             let probe = Probe::<PlayerMsg>::start(&system, "probe").await;
-            assert_eq!(room.join(probe.actor_ref()).await.unwrap(), 1);
+            let player = probe.actor_ref();
+
+            let (state, ctx) = room.parts();
+            assert_eq!(state.join(player.clone(), ctx), 1);
+            assert_eq!(state.join(player.clone(), ctx), 1);
+
+            player.stop();
+            room.run(player.terminated()).await;
+            assert!(room.state().players.is_empty());
         });
     }
 }

@@ -24,7 +24,6 @@ pub(crate) const RESERVED: &[&str] = &[
     "mailbox_utilization",
     "path",
     "reliable",
-    "restart_instance",
     "service",
     "sink",
     "stop",
@@ -44,7 +43,7 @@ pub(crate) const RESERVED: &[&str] = &[
 ];
 
 /// More methods of `ActorRef`. The handlers of an entity can have these names.
-pub(crate) const RESERVED_FOR_ACTORS: &[&str] = &["narrow", "restart"];
+pub(crate) const RESERVED_FOR_ACTORS: &[&str] = &["narrow", "restart_instance"];
 
 /// Returns whether a call of the message `method` with `arguments` arguments could compile as a
 /// call of a method of `Pool`, which would shadow it.

@@ -67,9 +67,13 @@ impl<R> From<WireReply<R>> for Result<R, AskError> {
     }
 }
 
-/// Returns the failure's message, truncated to 1,000 characters.
 fn failure_text(failure: &Failure) -> String {
-    format!("{failure:#}").chars().take(1_000).collect()
+    truncated(&format!("{failure:#}"))
+}
+
+/// Returns the first 1,000 characters of `text`.
+fn truncated(text: &str) -> String {
+    text.chars().take(1_000).collect()
 }
 
 /// A local ask that awaits a reply from the peer, with its reply type erased.
@@ -121,6 +125,7 @@ pub(in crate::remote) enum WireStopReason {
     Failed(String),
     Abandoned,
     NodeLost,
+    FinishedWith(String),
 }
 
 impl From<StopReason> for WireStopReason {
@@ -128,6 +133,7 @@ impl From<StopReason> for WireStopReason {
         match reason {
             StopReason::Stopped => Self::Stopped,
             StopReason::Finished => Self::Finished,
+            StopReason::FinishedWith(reason) => Self::FinishedWith(truncated(&reason)),
             StopReason::Killed => Self::Killed,
             StopReason::Failed(failure) => Self::Failed(failure_text(&failure)),
             StopReason::Abandoned => Self::Abandoned,
@@ -141,6 +147,7 @@ impl From<WireStopReason> for StopReason {
         match reason {
             WireStopReason::Stopped => Self::Stopped,
             WireStopReason::Finished => Self::Finished,
+            WireStopReason::FinishedWith(reason) => Self::FinishedWith(Arc::new(reason)),
             WireStopReason::Killed => Self::Killed,
             WireStopReason::Failed(failure) => Self::Failed(Failure::message(failure)),
             WireStopReason::Abandoned => Self::Abandoned,

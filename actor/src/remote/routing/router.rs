@@ -228,7 +228,7 @@ fn register_sharded_refs<M: RemoteMessage>(router: &Arc<Router>, get_local: &Arc
 
     // If the registry is full, such references are relayed like any others.
     let services = &router.environment().services;
-    services.get_or_insert_with(router.supervisor.path().as_str(), || sharded_ref);
+    services.keep(router.supervisor.path().as_str(), sharded_ref);
 }
 
 impl Router {

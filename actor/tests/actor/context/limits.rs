@@ -3,6 +3,7 @@
 use std::future::pending;
 
 use greenroom::prelude::*;
+use greenroom::supervision::OnFailure;
 
 use crate::support::*;
 
@@ -38,4 +39,42 @@ async fn limits_of_an_actor_replace_those_of_its_system() {
         harness.take_matching(&["tasks"]),
         ["3 timers, 4 tasks", "5 timers, 2 tasks"]
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn call_without_a_result_fails_the_actor_at_its_limit_after_the_handler() {
+    let calls: [(&str, ContextCall); 2] = [
+        ("raise `max_timers`", |ctx| {
+            ctx.send_after(secs(1), Command::Record(1))
+        }),
+        ("raise `max_tasks`", |ctx| {
+            let myself = ctx.myself();
+            ctx.pipe_ask(myself.ask(|reply| Command::Get(1, reply)), |_| {
+                Command::Record(2)
+            });
+        }),
+    ];
+    for (remedy, call) in calls {
+        let resume = one_for_one().on_failure(|_| OnFailure::Resume);
+        let system = System::builder("limits").supervision(resume);
+        let system = system.max_timers(1).max_tasks(1).build();
+        let harness = Harness::default();
+        let actor = harness.spawn(&system, &spec("a")).await;
+
+        let answer = actor.ask(|reply| {
+            exec_sync(move |ctx| {
+                ctx.set_timer("other", secs(60), Command::Log(0))?;
+                ctx.spawn_task(pending())?;
+                call(ctx);
+                reply.send(7);
+                Ok(())
+            })
+        });
+        assert_eq!(answer.await.expect("the handler finishes"), 7);
+
+        sleep(secs(2)).await;
+        assert_eq!(harness.instance("a").await, 2);
+        assert_eq!(harness.take_matching(&[remedy]).len(), 1);
+        assert_eq!(harness.handled(), [0; 0]);
+    }
 }

@@ -1,6 +1,9 @@
 //! Features of `Context`: watches, timers, tasks, streams and the stash.
 
+mod idle_timeout;
+mod interval_restarts;
 mod limits;
+mod pipe_ask;
 mod sources;
 mod stash;
 mod streams;

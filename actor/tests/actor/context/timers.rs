@@ -1,4 +1,4 @@
-//! Keyed timers.
+//! Timers and intervals.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -85,6 +85,29 @@ async fn setting_a_timer_replaces_only_the_timer_with_that_key() {
 
     sleep(ms(4_500)).await;
     assert_eq!(harness.take_log(), ["a 5", "a 6", "a 4", "a 3", "a 4"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn timers_without_a_key_replace_nothing_and_end_with_their_instance() {
+    let (_system, harness) = setup().await;
+    with_context(&harness, |ctx| {
+        ctx.send_after(secs(2), Command::Log(1));
+        ctx.send_after(secs(1), Command::Log(2));
+        ctx.send_after(secs(1), Command::Log(3));
+        for key in 0..5_u64 {
+            assert!(!ctx.cancel_timer(key));
+        }
+
+        ctx.send_after(secs(3), Command::Fail);
+        ctx.send_after(secs(4), Command::Log(4));
+    })
+    .await;
+
+    sleep(secs(10)).await;
+    assert_eq!(
+        harness.take_matching(&["1", "2", "3", "4"]),
+        ["a 2", "a 3", "a 1"]
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,7 +1,9 @@
 //! Actor discovery: the receptionist, topics and lookup by path.
 
 mod lookup;
+mod random_restarts;
 mod receptionist;
+mod restarts;
 mod topic;
 
 use greenroom::prelude::*;

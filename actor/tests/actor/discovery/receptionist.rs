@@ -346,3 +346,26 @@ async fn deregister_releases_the_reference() {
         assert_eq!(Arc::strong_count(&held), 1);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn burst_of_registrations_under_a_large_key_is_listed_once() {
+    let system = System::new("names");
+    let receptionist = system.receptionist();
+    let recorder = spawn_recorder(&system, "a").await;
+    let register =
+        || assert!(receptionist.register(&RECORDERS, &recorder.adapt(|command| command)));
+    for _ in 0..2_000 {
+        register();
+    }
+
+    let (subscriber, mut counts) = spawn_subscriber(&system).await;
+    assert!(receptionist.subscribe(&RECORDERS, &subscriber));
+    assert_eq!(counts.recv().await, Some(2_000));
+
+    for _ in 0..50 {
+        register();
+        tokio::task::yield_now().await;
+    }
+
+    assert_eq!(counts.recv().await, Some(2_050));
+}

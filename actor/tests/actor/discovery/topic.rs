@@ -1,7 +1,7 @@
 //! Topics: delivery to all subscribers, with a slow-subscriber policy per subscription.
 
 use greenroom::prelude::*;
-use greenroom::{PublishReport, SlowSubscriber, TopicError};
+use greenroom::{PublishReport, ServiceKey, SlowSubscriber, TopicError};
 
 /// Records numbers, and blocks on `Event::Wait` until it is notified.
 struct Subscriber(Vec<u32>);
@@ -220,20 +220,42 @@ async fn resubscribe_replaces_and_unsubscribe_cancels_subscription() {
     assert_eq!(counts(topic.publish(Event::Number(1)).await), (0, 0, 0));
 }
 
-#[test]
-fn topics_beyond_the_limit_are_refused() {
+#[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
+async fn only_topics_and_keys_in_use_count_toward_the_limit() {
+    static KEY: ServiceKey<u8> = ServiceKey::new("key");
     let system = System::new("topics");
-    for number in 0..65_536 {
-        let topic = system.topic::<u8>(&number.to_string());
-        assert!(topic.is_ok(), "topic {number} should be within the limit");
-    }
+    let receptionist = system.receptionist();
+    let is_full = || matches!(system.topic::<u8>("new"), Err(TopicError::TooManyNames));
 
-    let excess = system.topic::<u8>("one more");
-    assert!(matches!(excess, Err(TopicError::TooManyNames)));
-    assert!(
-        system.topic::<u8>("7").is_ok(),
-        "an existing topic should still open"
-    );
+    let open = |number: u32| system.topic::<u8>(&number.to_string());
+    let mut topics: Vec<_> = (0..65_536).map(|number| open(number).unwrap()).collect();
+    assert!(is_full());
+    assert!(open(7).is_ok(), "an existing topic should still open");
+
+    topics.pop();
+    assert!(!is_full());
+
+    for membership in ["subscriber", "registration", "listings"] {
+        let actor = system
+            .spawn("member", || Subscriber(Vec::new()))
+            .await
+            .unwrap();
+        let bytes = actor.adapt(|_: u8| Event::Number(0));
+        let listings = actor.adapt(|_| Event::Number(0));
+        match membership {
+            "subscriber" => open(70_000)
+                .unwrap()
+                .subscribe(&bytes, SlowSubscriber::Miss),
+            "registration" => assert!(receptionist.register(&KEY, &bytes)),
+            _ => assert!(receptionist.subscribe(&KEY, &listings)),
+        }
+        assert!(is_full(), "a {membership} should keep its name");
+
+        actor.stop();
+        crate::support::settle().await;
+        assert!(!is_full(), "the last {membership} should free its name");
+    }
 }
 
 #[tokio::test]

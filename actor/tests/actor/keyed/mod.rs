@@ -1,5 +1,6 @@
 //! Keyed actors and passivation: an idle instance is dropped, and the next message creates one.
 
+mod descendants;
 mod keys;
 mod limits;
 mod passivate;

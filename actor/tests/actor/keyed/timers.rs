@@ -62,22 +62,3 @@ async fn eviction_turns_a_pending_timer_into_a_dead_letter() {
     let counts = system.dead_letter_counts();
     assert_eq!((counts.stale, counts.total()), (1, 1));
 }
-
-#[tokio::test(start_paused = true)]
-async fn timer_of_a_child_becomes_a_dead_letter_when_its_parent_is_passivated() {
-    let (system, harness, actors) = setup().await;
-    let factory = harness.factory(&spec("child"));
-    let spawn_child = exec(move |ctx| {
-        Box::pin(async move {
-            let set_timer =
-                exec_sync(|ctx| Ok(ctx.set_timer("once", secs(60), Command::Log(1))?));
-            let child = ctx.spawn("child", factory).await?;
-            child.tell(set_timer).await.expect("tell succeeds");
-            Ok(())
-        })
-    });
-    actors.get(&"a").unwrap().tell(spawn_child).await.unwrap();
-
-    tokio::time::sleep(secs(10)).await;
-    assert_eq!(system.dead_letter_counts().stale, 1);
-}

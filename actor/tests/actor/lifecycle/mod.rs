@@ -18,5 +18,6 @@ mod settling;
 mod shutdown;
 mod spawn;
 mod stop_vs_restart;
+mod stop_with;
 mod termination;
 mod values;
