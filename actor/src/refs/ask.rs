@@ -104,7 +104,7 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
     }
 
     /// Sets the total time to wait for mailbox capacity and the reply. Default: the system's
-    /// [default timeout](crate::SystemBuilder::default_timeout).
+    /// [default timeout](crate::SystemBuilder::default_timeout). `Duration::MAX` means no limit.
     ///
     /// A message that is still queued by then is never handled. A handler that has started is not
     /// affected.

@@ -6,6 +6,7 @@
 //! lock twice. A protocol's message can be taken out of the actor's enum again if it is refused.
 //! A narrowed reference therefore wraps it at once, and sends it like any other message.
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -38,6 +39,22 @@ impl<M> Accepts<M> for M {
 
     fn into_inner(self) -> Option<M> {
         Some(self)
+    }
+}
+
+/// The messages of a protocol that has none.
+struct Unnamed<M>(!, PhantomData<M>);
+
+// With a single implementation, the compiler would infer it for an actor without protocols, and
+// report mismatched types instead of the missing `accepts`.
+#[diagnostic::do_not_recommend]
+impl<M> Accepts<Unnamed<M>> for M {
+    fn wrap(message: Unnamed<M>) -> Self {
+        message.0
+    }
+
+    fn into_inner(self) -> Option<Unnamed<M>> {
+        None
     }
 }
 
