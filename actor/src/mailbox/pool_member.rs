@@ -76,12 +76,8 @@ impl<M> PoolMember<M> {
         // A running worker without a stash, which is the usual one, need not consult the roster.
         let has_stash = receiver.stash != StashState::Empty;
         let is_usual = gate == Gate::Open && !has_stash && !state.has_reported_stash;
-        let is_eligible = is_usual || {
-            let waker = has_stash.then(|| cx.waker().clone());
-            self.queue.report_stash(self.id, waker)
-        };
+        let takes_jobs = is_usual || self.queue.report_stash(self.id, receiver.stash, cx.waker());
         state.has_reported_stash = has_stash;
-        let takes_jobs = is_eligible && receiver.stash != StashState::AwaitsTask;
 
         let taken = if own_items == 0 {
             state.fence = None;

@@ -79,9 +79,10 @@ pub(crate) struct Receiver<'a, M> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StashState {
     Empty,
-    AwaitsTask,
-    /// A message, which may be a job.
-    AwaitsMessage,
+    /// A task or a timer of the worker.
+    AwaitsOwnWork,
+    /// A message, which may be a job. This many are stashed.
+    AwaitsMessage(usize),
 }
 
 impl<M> Mailbox<M> {

@@ -16,7 +16,7 @@ use std::task::Waker;
 use super::admission::{Gate, Wakers};
 use super::config::MailboxPolicy;
 use super::envelope::Envelope;
-use super::pool_role::{Backlog, PoolRole};
+use super::pool_role::{Backlog, PoolRole, StashState};
 use super::queue::Queue;
 use super::state::{Mailbox, State};
 use super::waiters::Waiters;
@@ -48,7 +48,7 @@ struct Roster {
     /// The members that have not been asked to stop.
     staying: BTreeSet<MemberId>,
     /// The members that have stashed messages.
-    stashing: BTreeMap<MemberId, Waker>,
+    stashing: BTreeMap<MemberId, (StashState, Waker)>,
     /// Whether the pool itself is stopping.
     is_ending: bool,
 }
@@ -56,13 +56,40 @@ struct Roster {
 impl Roster {
     /// Returns whether `member` may take jobs.
     fn is_eligible(&self, member: MemberId) -> bool {
-        let is_needed = self.staying.contains(&member) || self.must_finish(member);
+        if self.stashing.contains_key(&member) {
+            self.next_stasher() == Some(member)
+        } else {
+            self.is_needed(member)
+        }
+    }
 
-        // A worker that stashes is not free, and would move the whole queue into its stash. But if
-        // all do, the message that they wait for may be among the jobs.
-        let has_turn = !self.stashing.contains_key(&member) || self.are_all_stashing();
+    fn is_needed(&self, member: MemberId) -> bool {
+        self.staying.contains(&member) || self.must_finish(member)
+    }
 
-        is_needed && has_turn
+    /// Returns the member that takes the next job although it has a stash.
+    ///
+    /// Such a worker is not free. But if all are like that, the message that they wait for may be
+    /// among the jobs. They then fill their stashes evenly, or one would take the whole queue.
+    fn next_stasher(&self) -> Option<MemberId> {
+        if !self.are_all_stashing() {
+            return None;
+        }
+
+        let waiting = self
+            .stashing
+            .iter()
+            .filter_map(|(member, (stash, _))| match stash {
+                StashState::AwaitsMessage(len) if self.is_needed(*member) => Some((len, *member)),
+                _ => None,
+            });
+        waiting.min().map(|(_, member)| member)
+    }
+
+    /// Returns the waker of the [`next_stasher`](Self::next_stasher), whose turn nothing announces.
+    fn stasher_to_wake(&self) -> Option<Waker> {
+        let (_, waker) = &self.stashing[&self.next_stasher()?];
+        Some(waker.clone())
     }
 
     /// Returns whether `member` cannot leave the jobs to workers that stay.
@@ -179,8 +206,11 @@ impl<M> SharedQueue<M> {
         let result = update(&mut roster);
 
         let senders = self.adjust(&roster, &mut self.jobs.lock());
+        let stasher = roster.stasher_to_wake();
         drop(roster);
+
         senders.wake();
+        stasher.into_iter().for_each(Waker::wake);
         result
     }
 
@@ -200,20 +230,15 @@ impl<M> SharedQueue<M> {
 
         roster.members.remove(&member);
         roster.staying.remove(&member);
-        let own_waker = roster.stashing.remove(&member);
+        let own_stash = roster.stashing.remove(&member);
         let senders = self.adjust(&roster, &mut state);
         drop(state);
 
-        // If this was the last worker without a stash, the jobs now fall to the others. They
-        // report their stashes again when they wake up.
-        let mut heirs = BTreeMap::new();
-        if own_waker.is_none() && roster.are_all_stashing() {
-            heirs = std::mem::take(&mut roster.stashing);
-        }
-        drop(roster);
+        let heir = roster.stasher_to_wake();
+        drop((roster, own_stash));
 
         senders.wake();
-        heirs.into_values().for_each(Waker::wake);
+        heir.into_iter().for_each(Waker::wake);
         true
     }
 
@@ -239,20 +264,24 @@ impl<M> SharedQueue<M> {
         state.grant()
     }
 
-    /// Records whether `member` has stashed messages, by its waker. Returns whether it may take
-    /// jobs.
-    pub(super) fn report_stash(&self, member: MemberId, waker: Option<Waker>) -> bool {
+    /// Records the `stash` of `member`, and returns whether it may take jobs.
+    pub(super) fn report_stash(&self, member: MemberId, stash: StashState, waker: &Waker) -> bool {
         let mut roster = self.roster.lock();
-        let unused = match waker {
-            Some(waker) if roster.members.contains(&member) => {
-                roster.stashing.insert(member, waker)
-            }
-            Some(waker) => Some(waker),
-            None => roster.stashing.remove(&member),
+        let replaced = if stash != StashState::Empty && roster.members.contains(&member) {
+            roster.stashing.insert(member, (stash, waker.clone()))
+        } else {
+            roster.stashing.remove(&member)
         };
 
+        // Only a change can pass the turn on, so two members never keep waking each other.
         let is_eligible = roster.is_eligible(member);
-        drop((roster, unused));
+        let has_changed = replaced
+            .as_ref()
+            .is_none_or(|(earlier, _)| *earlier != stash);
+        let next = (has_changed && !is_eligible).then(|| roster.stasher_to_wake());
+        drop((roster, replaced));
+
+        next.into_iter().flatten().for_each(Waker::wake);
         is_eligible
     }
 

@@ -33,8 +33,9 @@ impl<M> Routing<M> {
     /// The messages start in the order of the queue. What is sent to a worker itself, such as a
     /// [broadcast](crate::Pool::broadcast), is handled after the earlier ones have started.
     ///
-    /// A worker with [stashed](crate::Context::stash) messages is not free. It takes more only if
-    /// all workers have a stash, and it awaits no [task](crate::Context::pipe_to_self).
+    /// A worker with [stashed](crate::Context::stash) messages is not free. While it awaits a
+    /// [task](crate::Context::pipe_to_self) or a timer, it takes no more. Otherwise it takes more
+    /// only if all workers have a stash, and its own is the smallest.
     #[must_use]
     #[doc(alias = "BalancingPool", alias = "work_stealing")]
     pub fn shared_queue() -> Self {

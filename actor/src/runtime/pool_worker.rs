@@ -14,10 +14,12 @@ pub(super) fn poll_pool_worker<A: Actor>(
 ) -> Poll<Received<A::Msg>> {
     let stash = if ctx.stash_len() == 0 {
         StashState::Empty
-    } else if ctx.extras_mut().tasks.poll_awaited(cx).is_pending() {
-        StashState::AwaitsTask
+    } else if ctx.extras_mut().timers.has_one_shot()
+        || ctx.extras_mut().tasks.poll_awaited(cx).is_pending()
+    {
+        StashState::AwaitsOwnWork
     } else {
-        StashState::AwaitsMessage
+        StashState::AwaitsMessage(ctx.stash_len())
     };
 
     let receiver = Receiver {

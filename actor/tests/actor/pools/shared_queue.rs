@@ -105,6 +105,10 @@ struct Fetcher {
 
 enum FetcherMsg {
     Fetch(u64, Reply<()>),
+    /// Like `Fetch`, with a timer.
+    Wait(u64, Reply<()>),
+    /// Like `Fetch`, with a message from a task that the worker does not know of.
+    Delegate(u64, Reply<()>),
     Fetched,
     /// Stashed until `Fetched` arrives as a job.
     Park(Reply<()>),
@@ -124,6 +128,18 @@ impl Actor for Fetcher {
                 self.current = Some(reply);
                 ctx.pipe_to_self(sleep(ms(millis)), |_| FetcherMsg::Fetched)?;
             }
+            FetcherMsg::Wait(millis, reply) => {
+                self.current = Some(reply);
+                ctx.send_after(ms(millis), FetcherMsg::Fetched);
+            }
+            FetcherMsg::Delegate(millis, reply) => {
+                self.current = Some(reply);
+                let myself = ctx.myself();
+                tokio::spawn(async move {
+                    sleep(ms(millis)).await;
+                    _ = myself.tell(FetcherMsg::Fetched).await;
+                });
+            }
             FetcherMsg::Park(reply) => self.current = Some(reply),
         }
         Ok(())
@@ -132,15 +148,26 @@ impl Actor for Fetcher {
 
 #[tokio::test(start_paused = true)]
 async fn worker_that_stashes_does_not_take_the_whole_queue() {
-    let system = System::new("pools");
-    let pool = system.pool("pool", 3, Fetcher::default).await.unwrap();
+    // The slow worker learns that it is busy only from the job that it stashes. If it may be
+    // waiting for a job, it gets its share of them.
+    type Job = fn(u64, Reply<()>) -> FetcherMsg;
+    let cases: [(Job, _); 3] = [
+        (FetcherMsg::Fetch, 2..=2),
+        (FetcherMsg::Wait, 2..=2),
+        (FetcherMsg::Delegate, 2..=35),
+    ];
 
-    let durations = [60_000].into_iter().chain([10; 100]);
-    let calls = durations.map(|millis| pool.ask(move |reply| FetcherMsg::Fetch(millis, reply)));
-    let results = join_all(calls).await;
+    for (job, expected) in cases {
+        let system = System::new("pools");
+        let pool = system.pool("pool", 3, Fetcher::default).await.unwrap();
 
-    // The slow worker learns that it is busy only from the job that it stashes.
-    assert_eq!(results.iter().filter(|result| result.is_err()).count(), 2);
+        let durations = [60_000].into_iter().chain([10; 100]);
+        let calls = durations.map(|millis| pool.ask(move |reply| job(millis, reply)));
+        let results = join_all(calls).await;
+
+        let failures = results.iter().filter(|result| result.is_err()).count();
+        assert!(expected.contains(&failures), "{failures}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
