@@ -89,7 +89,7 @@ where
     /// Sets how long an actor may be idle before it is passivated. Passivation can happen up to
     /// half of `idle_timeout` later. Messages, tasks, streams, timers that fire once and a pending
     /// [idle timeout](Context::set_idle_timeout) keep an actor active, and so do those of its
-    /// descendants. The ticks of intervals do not.
+    /// descendants. The tick of an interval does so only while its handler waits.
     ///
     /// Default: 2 minutes, which keeps frequently used actors active and soon frees those that
     /// served a single request.

@@ -46,7 +46,7 @@ impl<M: Send + 'static> Pool<M> {
     /// watched and sent to other nodes. All references to one pool are equal.
     ///
     /// Stopping or killing the reference applies to the whole pool, and its watchers are notified
-    /// when the pool terminates.
+    /// when the pool terminates. [`ActorRef::restart_instance`] restarts each worker.
     ///
     /// If the [`Routing`](crate::Routing) selects workers, a sender that reserves capacity before
     /// it has its message waits until each of them has room. Adapters and other nodes do that, as

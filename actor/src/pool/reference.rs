@@ -82,7 +82,10 @@ impl<M: Send + 'static> AnyActor for PoolRef<M> {
     }
 
     fn restart(self: Arc<Self>) {
-        Arc::clone(&self.supervisor).restart();
+        // A restart of the supervisor would keep all workers down until a stuck one has stopped.
+        for worker in self.shared.workers().iter() {
+            Arc::clone(&worker.cell).restart();
+        }
     }
 
     fn is_stopped(&self) -> bool {

@@ -57,6 +57,24 @@ fn pool_is_registered_subscribed_watched_and_stopped_like_an_actor() {
 }
 
 #[test]
+fn restart_of_a_pool_cancels_a_running_job_and_delays_no_other() {
+    for routing in routings() {
+        testkit::run(1, async |system| {
+            let pool = system.pool("pool", 3, JobLog::default().factory());
+            let pool = pool.routing(routing).await.unwrap().actor_ref();
+            pool.tell(Job::Work(0)).await.unwrap();
+            sleep(ms(1)).await;
+
+            pool.restart_instance();
+            for key in 0..6 {
+                let name = pool.ask(|reply| Job::GetName(key, reply));
+                name.timeout(ms(100)).await.unwrap();
+            }
+        });
+    }
+}
+
+#[test]
 fn senders_wait_for_a_full_pool_and_keys_keep_their_order() {
     for (routing, is_adapted) in routings()
         .into_iter()

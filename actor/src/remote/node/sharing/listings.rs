@@ -1,6 +1,6 @@
 //! Receptionist listings that are shared between nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{SenderName, ShareError, SharedResource, SharingMsg, UpdatePublisher};
 use crate::behavior::Context;
@@ -105,10 +105,11 @@ impl<M: RemoteMessage> SharedResource for SharedListing<M> {
             .remote
             .insert(node, actors.clone());
 
+        let current: BTreeSet<_> = actors.iter().map(ActorRef::id).collect();
         for removed in previous
             .iter()
             .flatten()
-            .filter(|actor| !actors.contains(actor))
+            .filter(|actor| !current.contains(&actor.id()))
         {
             self.receptionist.deregister(&self.key, removed);
         }
