@@ -143,10 +143,10 @@ pub mod unstable;
 #[doc(inline)]
 pub use greenroom_actor::AdminToken;
 #[doc(hidden)] // For generated code.
-pub use greenroom_actor::{Accepts, ThreadBound};
+pub use greenroom_actor::ThreadBound;
 #[doc(inline)]
 pub use greenroom_actor::{
-    Actor, ActorId, ActorInfo, ActorPath, ActorRef, ActorResult, ActorSink, ActorState,
+    Accepts, Actor, ActorId, ActorInfo, ActorPath, ActorRef, ActorResult, ActorSink, ActorState,
     AdapterError, Ask, AskError, AsyncFactory, Autoscale, BlockingActor, BroadcastReport,
     ClassifyReply, ConfigError, Context, DEFAULT_TIMEOUT, DeadLetter, DeadLetterCounts,
     DeadLetterReason, DeadLetters, Factory, Failure, GuardedAsk, GuardedCause, GuardedError,

@@ -66,12 +66,10 @@ pub use keyed::{KeyedActorError, KeyedActors, SpawnKeyedActors};
 pub use lost_work::LostWork;
 pub use mailbox::{MailboxConfig, Overflow};
 pub use pool::{Autoscale, BroadcastReport, Pool, PoolError, Routing, SpawnPool};
-#[doc(hidden)] // For generated code.
-pub use refs::Accepts;
 pub use refs::{
-    ActorRef, ActorSink, Ask, AskError, ClassifyReply, DEFAULT_TIMEOUT, GuardedAsk, GuardedCause,
-    GuardedError, GuardedRef, GuardedTell, MakeMessage, Reply, SendError, Target, Tell,
-    TrySendError,
+    Accepts, ActorRef, ActorSink, Ask, AskError, ClassifyReply, DEFAULT_TIMEOUT, GuardedAsk,
+    GuardedCause, GuardedError, GuardedRef, GuardedTell, MakeMessage, Reply, SendError, Target,
+    Tell, TrySendError,
 };
 #[cfg(feature = "tower")]
 pub use refs::{ActorService, ServiceAsk};
