@@ -448,6 +448,8 @@ fn work_continues_exactly_once_with_other_shard_counts() {
 
         for run in 0..MOVES {
             testkit::run(seed << 2 | u64::from(run), async |dice: System| {
+                // Some handlers fail on purpose, by a panic, until a later run.
+                testkit::allow_panics();
                 crash(&mut stored, &world, |bound| dice.random() % bound).await;
             });
         }
