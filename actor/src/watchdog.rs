@@ -83,8 +83,8 @@ pub(crate) struct Watchdog {
 /// What an actor's task is doing. It has an allocation of its own, because the watchdog must not
 /// keep the cell alive.
 ///
-/// The actor writes `handler` for each message. It comes first, because the next allocation is often
-/// the actor's cell, whose senders would share its cache line.
+/// The actor writes `handler` for each message. It comes first, because the next allocation is
+/// often the actor's cell, whose senders would share its cache line.
 #[repr(C)]
 pub(crate) struct Activity {
     /// Counts the starts and ends of handlers, so it is odd while one runs. It has one writer.
