@@ -211,7 +211,8 @@ fn messages_of(
     // A restored cluster projects the item again, and its tasks must get the keys that they had.
     let context = shard.context();
     let number = revision_of(item).unwrap_or(item.number);
-    let seed = KeySeed::new(&("projected", name, part.generation, number), context.now);
+    let earliest = shard.engine.node.sharding.earliest_time(context.now);
+    let seed = KeySeed::new(&("projected", name, part.generation, number), earliest);
     let mut cause = Cause::new(shard.engine.name(), &item.entity, Some(seed));
 
     for NewMessage { to, mut body, hash } in changes.messages {

@@ -71,6 +71,23 @@ impl Sharding {
         pause.is_none_or(|pause| pause.may_have_been_lost(earliest))
     }
 
+    /// Returns the earliest wall time of work that begins at `now`, for
+    /// [`may_have_been_lost`](Self::may_have_been_lost).
+    ///
+    /// Work from the pause after a restore must stay in doubt, although the end of the pause is
+    /// recorded by the clock of another node, which may be behind.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn earliest_time(&self, now: u64) -> u64 {
+        const MAX_CLOCK_DIFFERENCE_MILLIS: u64 = 60_000;
+
+        if self.pause_reason() == Some(PauseReason::Restore) {
+            now.saturating_sub(MAX_CLOCK_DIFFERENCE_MILLIS)
+        } else {
+            now
+        }
+    }
+
     fn granted_pause(&self) -> Option<Pause> {
         self.routing.region.lock().pause()
     }

@@ -126,7 +126,7 @@ impl Activation {
             Origin::Call { request_use, .. } => {
                 let request_use = request_use?;
                 request_use.add_trace(shard, key, now, commit);
-                Some(request_use.seed(now))
+                Some(request_use.seed(shard.engine.node.sharding.earliest_time(now)))
             }
             // A timer that is set again after a restore has other times, unless they are by cron.
             Origin::Timer { timer, seed, .. } => Some(match timer.repeat {

@@ -263,6 +263,7 @@ impl Service {
             let limit = self.max_value_size(definition);
             check_size("the input of a saga", input.len(), limit)?;
 
+            let now = unix_millis(runtime.sharding().wall_time());
             let start = EntryCommand::Start(Start {
                 choreography: self.name.clone(),
                 id: id.clone(),
@@ -271,7 +272,7 @@ impl Service {
                 participants: self.entity_types(definition).collect(),
                 retention: definition.config.retention,
                 cause: Some(definition.start_hash(&self.name, &id, &input)?),
-                started_at: unix_millis(runtime.sharding().wall_time()),
+                started_at: runtime.sharding().earliest_time(now),
             });
             let entry = runtime.entities::<Entry>();
             let entry = entry.get(&Entry::key(&self.name, &id));

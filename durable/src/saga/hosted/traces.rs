@@ -123,7 +123,7 @@ impl SagaPartition {
             },
             id: MessageId::default(),
             seed: KeySeed {
-                earliest: now,
+                earliest: self.sagas.engine.node.sharding.earliest_time(now),
                 ..KeySeed::default()
             },
         };

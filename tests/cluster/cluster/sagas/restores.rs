@@ -11,7 +11,7 @@ use greenroom::saga::{
     Aborted, ActiveSaga, Choreography, SagaConfig, SagaDefinition, SagaError, SagaName,
     SagaOutcome, SagaSignal, SagaState, Sagas, StepConfig, StepContext, StepError,
 };
-use greenroom::testkit::{MemoryInbox, SimulatedCluster, Simulation};
+use greenroom::testkit::{ClusterFault, MemoryInbox, SimulatedCluster, Simulation};
 use greenroom::unstable::cluster::ClusterExt;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
@@ -422,6 +422,25 @@ fn forced_finish_neither_skips_a_restored_entity_nor_invents_a_result() {
                 .iter()
                 .any(|outcome| outcome.starts_with("Unknown(ResultLost"))
         );
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
+fn start_during_the_pause_is_in_doubt_although_a_slow_clock_ends_the_pause() {
+    simulate(async |sim, _| {
+        sim.restore(&sim.backup().await).await;
+        let shop = sim.node(0).await;
+        shop.orders.start("ann", 15).await.unwrap();
+
+        let behind = ClusterFault::ClockBehind(0, 10 * SECOND);
+        sim.inject(behind.clone());
+        resume(sim).await;
+        sim.heal(&behind);
+
+        pass(sim, 60 * MINUTE).await;
+        assert!(active(&shop.orders, "ann").await.is_in_doubt);
+        assert!(shop.orders.cancel("ann").await.unwrap());
     });
 }
 
