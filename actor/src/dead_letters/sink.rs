@@ -52,7 +52,7 @@ struct Subscriber {
 /// The actor path and message type to report in the dead letter of a message between nodes. They
 /// are stored separately because a lost message may exist only as encoded bytes.
 #[cfg(feature = "remote")]
-#[derive(Debug, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Recipient {
     pub(crate) path: ActorPath,
     pub(crate) message_type: &'static str,

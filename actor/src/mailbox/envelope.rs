@@ -218,6 +218,9 @@ pub(crate) enum RefusalReason {
     /// The message cannot be processed: a closure of the mailbox configuration or of an adapter
     /// failed on it, it cannot be encoded, or its key does not lead to a sharded actor.
     Unprocessable,
+    /// The reference came through another node, and this one cannot connect to the actor's.
+    #[cfg(feature = "remote")]
+    Unreachable,
 }
 
 impl RefusalReason {
@@ -230,6 +233,8 @@ impl RefusalReason {
             Self::Displaced => DeadLetterReason::Displaced,
             Self::Expired => DeadLetterReason::Expired,
             Self::Shed => DeadLetterReason::Shed,
+            #[cfg(feature = "remote")]
+            Self::Unreachable => DeadLetterReason::Unreachable,
         }
     }
 }

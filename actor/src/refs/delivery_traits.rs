@@ -50,9 +50,10 @@ pub(crate) trait AnyActor: Send + Sync {
         false
     }
 
-    /// Returns the fingerprint of the message type with which a peer has sent this reference.
+    /// Returns where the messages go, if a peer has sent this reference. The type of that is in a
+    /// higher layer.
     #[cfg(feature = "remote")]
-    fn imported_as(&self) -> Option<u64> {
+    fn remote_target(&self) -> Option<&dyn std::any::Any> {
         None
     }
 

@@ -70,6 +70,8 @@ impl<M> SendError<M> {
     pub(super) fn from_refusal(message: M, reason: RefusalReason) -> Self {
         match reason {
             RefusalReason::Stopped => Self::Stopped(message),
+            #[cfg(feature = "remote")]
+            RefusalReason::Unreachable => Self::Stopped(message),
             RefusalReason::Unprocessable => Self::Unprocessable(message),
             RefusalReason::Full { .. }
             | RefusalReason::Overflow
@@ -306,6 +308,8 @@ impl From<RefusalReason> for AskError {
                 Self::Full
             }
             RefusalReason::Stopped => Self::Stopped,
+            #[cfg(feature = "remote")]
+            RefusalReason::Unreachable => Self::Unreachable,
             RefusalReason::Displaced => Self::Displaced,
             RefusalReason::Expired => Self::Expired,
             RefusalReason::Shed => Self::Shed,

@@ -118,6 +118,7 @@ pub fn messages(bytes: &[u8]) {
         peer_name: "shop-2".parse().expect("valid node name"),
         channel: Channel::Main,
         is_trusted: false,
+        forwarding: Weak::new(),
     };
 
     let (commands, _receiver) = unbounded_channel();

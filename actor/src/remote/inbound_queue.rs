@@ -12,7 +12,6 @@ use greenroom_resilience::logging;
 use tokio::time::Instant;
 
 use super::association::Association;
-use super::association::any_ref::{AnyRef, Narrowing};
 use super::association::codec_scope::{CodecScope, Message};
 use super::association::drop_barrier::DropBarrier;
 use super::association::exports::AnyInboundQueue;
@@ -30,7 +29,6 @@ pub(in crate::remote) struct InboundQueue {
     export_id: ExportId,
     association: Arc<Association>,
     actor: Box<dyn ErasedActorRef>,
-    narrowings: &'static [Narrowing],
     buffer: Mutex<RecvBuffer<QueueItem>>,
     delivery: Mutex<DeliveryState>,
     /// The number of times the peer had been declared lost when this queue was created. A different
@@ -39,6 +37,8 @@ pub(in crate::remote) struct InboundQueue {
     /// The number of outstanding flush requests. It is nonzero while a thread is delivering.
     flush_requests: AtomicUsize,
     is_discarded: AtomicBool,
+    /// Whether delivery waits for earlier messages on another path. Cleared under `buffer`'s lock.
+    is_gated: AtomicBool,
 }
 
 /// The items taken from the receive buffer that are being moved into the mailbox.
@@ -72,30 +72,28 @@ impl InboundQueue {
         association: &Arc<Association>,
         export_id: ExportId,
         actor: &ActorRef<M>,
-        narrowings: &'static [Narrowing],
     ) -> Arc<Self> {
         // Messages relayed to a third node must survive a reconnect to that node.
         let reliable = actor.inner().reliable();
         let actor = reliable.map_or_else(|| actor.clone(), ActorRef::new);
-        Self::from_erased(association, export_id, Box::new(actor), narrowings)
+        Self::from_erased(association, export_id, Box::new(actor))
     }
 
     fn from_erased(
         association: &Arc<Association>,
         export_id: ExportId,
         actor: Box<dyn ErasedActorRef>,
-        narrowings: &'static [Narrowing],
     ) -> Arc<Self> {
         Arc::new(Self {
             export_id,
             association: Arc::clone(association),
             actor,
-            narrowings,
             buffer: Mutex::new(RecvBuffer::new(association.config.max_window())),
             delivery: Mutex::default(),
             loss_count: association.inbound_asks.loss_count(),
             flush_requests: AtomicUsize::new(0),
             is_discarded: AtomicBool::new(false),
+            is_gated: AtomicBool::new(false),
         })
     }
 
@@ -126,11 +124,16 @@ impl InboundQueue {
     /// Moves the received messages in `delivery` into the mailbox, first refilling it from the
     /// receive buffer if it is empty. Returns `false` if nothing is left or the mailbox is full.
     fn deliver_pending(&self, delivery: &mut DeliveryState, cx: &mut Context<'_>) -> bool {
+        let is_discarded = self.is_discarded.load(Ordering::Relaxed);
+        if self.is_gated() && !is_discarded {
+            return false;
+        }
+
         if delivery.items.is_empty() {
             self.buffer.lock().swap_queue(&mut delivery.items);
         }
 
-        if self.is_discarded.load(Ordering::Relaxed) {
+        if is_discarded {
             return self.discard_pending(delivery);
         }
 
@@ -332,7 +335,28 @@ impl AnyInboundQueue for InboundQueue {
 
     fn hold_barrier(&self, barrier: &Arc<DropBarrier>) {
         let barrier = QueueItem::Barrier(Arc::clone(barrier));
-        self.buffer.lock().push_if_pending(barrier);
+        let mut buffer = self.buffer.lock();
+        if self.is_gated() {
+            buffer.push_marker(barrier);
+        } else {
+            buffer.push_if_pending(barrier);
+        }
+    }
+
+    fn close_gate(self: Arc<Self>) -> Arc<DropBarrier> {
+        self.is_gated.store(true, Ordering::Release);
+
+        DropBarrier::new(move || {
+            let buffer = self.buffer.lock();
+            self.is_gated.store(false, Ordering::Release);
+            drop(buffer);
+
+            self.deliver_all();
+        })
+    }
+
+    fn is_gated(&self) -> bool {
+        self.is_gated.load(Ordering::Acquire)
     }
 
     fn recipient(&self) -> Recipient {
@@ -340,13 +364,6 @@ impl AnyInboundQueue for InboundQueue {
             path: self.actor.any_actor().path(),
             message_type: self.actor.message_type(),
             is_loss_tolerant: false,
-        }
-    }
-
-    fn actor(&self) -> AnyRef {
-        AnyRef {
-            actor: self.actor.any_ref(),
-            narrowings: self.narrowings,
         }
     }
 
@@ -401,8 +418,6 @@ trait ErasedActorRef: Send + Sync {
     fn on_undecodable(&self, error: &CodecError);
 
     fn any_actor(&self) -> Arc<dyn AnyActor>;
-
-    fn any_ref(&self) -> Box<dyn std::any::Any>;
 }
 
 impl<M: Message> ErasedActorRef for ActorRef<M> {
@@ -469,16 +484,12 @@ impl<M: Message> ErasedActorRef for ActorRef<M> {
     fn any_actor(&self) -> Arc<dyn AnyActor> {
         Arc::clone(self.inner()) as _
     }
-
-    fn any_ref(&self) -> Box<dyn std::any::Any> {
-        Box::new(self.clone())
-    }
 }
 
 impl Association {
     /// Exports the directory, so that the peer can look up published actors.
     pub(super) fn export_directory(self: &Arc<Self>, directory: &ActorRef<impl Message>) {
-        let queue = InboundQueue::new(self, ExportId::DIRECTORY, directory, &[]);
+        let queue = InboundQueue::new(self, ExportId::DIRECTORY, directory);
         let id = self.watcher_id(directory.id());
         self.exports.lock().insert_directory(id, queue);
     }

@@ -36,7 +36,9 @@ pub use transport::{IssuedCertificate, TestCa};
 
 // Hidden: for use by the macros or the other Greenroom crates, or documented under `testkit`.
 #[doc(hidden)]
-pub use association::any_ref::{Narrowing, narrow_any};
+pub use association::any_ref::{AnyRef, Narrowing};
+#[doc(hidden)]
+pub use messages::exportable::narrow_any;
 #[cfg(feature = "testkit")]
 #[doc(hidden)]
 pub use messages::reflection::DetachedPeer;

@@ -1,18 +1,19 @@
 //! [`RemoteRef`]: the implementation behind an `ActorRef` to an actor on another node.
 
-use std::sync::atomic::Ordering;
+use std::any::Any;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
-use bytes::Bytes;
 use greenroom_resilience::logging;
 
 use super::association::Association;
 use super::association::batcher::OutgoingMessage;
 use super::association::codec_scope::{CodecScope, EncodedBody, Message};
 use super::association::command::LinkCommand;
-use super::association::imports::Import;
-use super::wire::{BatchEntry, Descriptor, ExportId, Header, MessageMetadata, Packet, StopMode};
+use super::association::hop::Hop;
+use super::association::imports::ActorInfo;
+use super::association::target::Target;
+use super::wire::{BatchEntry, Descriptor, ExportId, MessageMetadata, StopMode};
 use crate::codec::CodecError;
 use crate::dead_letters::Recipient;
 use crate::environment::Environment;
@@ -23,8 +24,7 @@ use crate::trace::Cause;
 
 /// The sending side of a reference to a remote actor.
 pub(in crate::remote) struct RemoteRef {
-    association: Arc<Association>,
-    import: Arc<Import>,
+    target: Target,
     /// Whether messages are retransmitted after a reconnect.
     is_reliable: bool,
     /// The first encoding error, which a stream passes on to its consumer.
@@ -32,10 +32,9 @@ pub(in crate::remote) struct RemoteRef {
 }
 
 impl RemoteRef {
-    pub(in crate::remote) fn new(association: &Arc<Association>, import: Arc<Import>) -> Self {
+    pub(in crate::remote) const fn new(target: Target) -> Self {
         Self {
-            association: Arc::clone(association),
-            import,
+            target,
             is_reliable: false,
             encode_error: OnceLock::new(),
         }
@@ -44,19 +43,23 @@ impl RemoteRef {
     /// Encodes and sends a message for which credit is already reserved.
     fn encode_and_send<M: Message>(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>> {
         let attachment = envelope.attachment.as_ref();
-        let (body, scope) = self.scope(attachment).encode(&envelope.message);
-        match self.send(body, &scope, attachment) {
+        let sent = self.target.send_reserved(&mut |hop| {
+            let (body, scope) = self.scope(hop, attachment).encode(&envelope.message);
+            self.send(hop, body, &scope, attachment)
+        });
+
+        match sent {
             Ok(()) => Ok(()),
             Err(reason) => Err(Refused { envelope, reason }.into()),
         }
     }
 
     /// Creates the scope in which a message is encoded.
-    fn scope(&self, attachment: Option<&Arc<dyn Attachment>>) -> Box<CodecScope> {
-        let mut scope = CodecScope::new(&self.association);
+    fn scope(&self, hop: &Hop, attachment: Option<&Arc<dyn Attachment>>) -> Box<CodecScope> {
+        let mut scope = CodecScope::new(&hop.association);
         scope.attachment = attachment.cloned();
 
-        let tracer = &self.association.environment.tracer;
+        let tracer = &hop.association.environment.tracer;
         // A message that was relayed or buffered keeps the context of its original sender.
         let trace = match attachment.and_then(|attachment| attachment.cause()) {
             Some(Cause::Detached(trace)) => Some(*trace),
@@ -77,6 +80,7 @@ impl RemoteRef {
     /// Sends an encoded message, or releases its reservation if encoding failed.
     fn send(
         &self,
+        hop: &Hop,
         body: Result<EncodedBody, CodecError>,
         scope: &CodecScope,
         attachment: Option<&Arc<dyn Attachment>>,
@@ -86,14 +90,14 @@ impl RemoteRef {
             Err(error) => {
                 logging::error!(target = %self.path(), %error, "failed to encode a remote message");
                 self.encode_error.get_or_init(|| error.to_string());
-                self.association
+                hop.association
                     .rollback_descriptors(&scope.descriptors, None);
-                self.import.release(&mut Reservation::Granted);
+                hop.import.release(&mut Reservation::Granted);
                 return Err(RefusalReason::Unprocessable);
             }
         };
 
-        self.association.mark_replies_sent(&scope.descriptors);
+        hop.association.mark_replies_sent(&scope.descriptors);
 
         let metadata = attachment.map(|attachment| {
             MessageMetadata::new(&**attachment, scope.ask_reply_id, self.environment())
@@ -108,11 +112,11 @@ impl RemoteRef {
         };
 
         let notify_link = || {
-            self.association
-                .send_command(LinkCommand::BatchReady(Arc::clone(&self.import)))
+            hop.association
+                .send_command(LinkCommand::BatchReady(Arc::clone(&hop.import)))
         };
-        if let Some(Err(unsent)) = self.import.enqueue(&message, notify_link) {
-            self.association.fail_unsent(unsent);
+        if let Some(Err(unsent)) = hop.import.enqueue(&message, notify_link) {
+            hop.association.fail_unsent(unsent);
         }
 
         Ok(())
@@ -121,34 +125,15 @@ impl RemoteRef {
     /// Cancels a watch of the same actor through a reference with another message type.
     fn unwatch_siblings(&self, watcher: WatcherId) {
         // A callback must not be dropped under the lock, because it may hold a reference.
-        let siblings = self.association.imports.lock().siblings(&self.import);
-        for sibling in siblings {
+        for sibling in self.target.siblings() {
             sibling.unwatch(watcher);
         }
-    }
-
-    /// Asks the peer to stop, kill or restart the actor.
-    fn send_stop(&self, mode: StopMode) {
-        if self.import.is_terminated() {
-            return;
-        }
-
-        // Later messages must not join an earlier batch and overtake the stop request.
-        self.import.seal_batch();
-        let header = Header::Stop(self.import.export_id, mode);
-        self.association.send(Packet::new(header, Bytes::new()));
-    }
-}
-
-impl Drop for RemoteRef {
-    fn drop(&mut self) {
-        self.association.drop_import_ref(&self.import);
     }
 }
 
 impl<M: Message> Deliver<M> for RemoteRef {
     fn push(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>> {
-        match self.import.reserve() {
+        match self.target.reserve() {
             Ok(()) => self.encode_and_send(envelope),
             Err(reason) => Err(Refused { envelope, reason }.into()),
         }
@@ -159,7 +144,7 @@ impl<M: Message> Deliver<M> for RemoteRef {
         reservation: &mut Reservation,
         cx: &mut Context<'_>,
     ) -> Poll<Result<(), RefusalReason>> {
-        self.import.poll_reserve(reservation, cx)
+        self.target.poll_reserve(reservation, cx)
     }
 
     fn push_reserved(
@@ -176,12 +161,11 @@ impl<M: Message> Deliver<M> for RemoteRef {
     }
 
     fn release(&self, reservation: &mut Reservation) {
-        self.import.release(reservation);
+        self.target.release(reservation);
     }
 
     fn reliable(&self) -> Option<Arc<dyn Deliver<M>>> {
-        self.association.imports.lock().add_ref(&self.import);
-        let mut reliable = Self::new(&self.association, Arc::clone(&self.import));
+        let mut reliable = Self::new(self.target.clone());
         reliable.is_reliable = true;
         Some(Arc::new(reliable))
     }
@@ -197,11 +181,11 @@ impl<M: Message> Deliver<M> for RemoteRef {
 
 impl AnyActor for RemoteRef {
     fn id(&self) -> ActorId {
-        self.import.id
+        self.target.import().id
     }
 
     fn owner_id(&self) -> ActorId {
-        self.import.id
+        self.target.import().id
     }
 
     fn into_owner(self: Arc<Self>) -> Arc<dyn AnyActor> {
@@ -209,44 +193,43 @@ impl AnyActor for RemoteRef {
     }
 
     fn path(&self) -> ActorPath {
-        self.import.recipient.path.clone()
+        self.target.import().recipient.path.clone()
     }
 
-    fn imported_as(&self) -> Option<u64> {
-        Some(self.import.fingerprint)
+    fn remote_target(&self) -> Option<&dyn Any> {
+        Some(&self.target)
+    }
+
+    fn is_sharded(&self) -> bool {
+        self.target.import().is_sharded
+    }
+
+    fn is_reachable(&self) -> bool {
+        self.target.is_reachable()
     }
 
     fn peer_name(&self) -> Option<&str> {
-        Some(self.association.config.peer_name.as_str())
+        Some(self.target.node_name())
     }
 
     fn environment(&self) -> &Arc<Environment> {
-        &self.association.environment
+        self.target.environment()
     }
 
     fn stop(self: Arc<Self>) {
-        self.send_stop(StopMode::Graceful);
+        self.target.stop(StopMode::Graceful);
     }
 
     fn kill(self: Arc<Self>) {
-        self.send_stop(StopMode::Kill);
+        self.target.stop(StopMode::Kill);
     }
 
     fn restart(self: Arc<Self>) {
-        // An earlier release would take the request for a protocol violation.
-        if self.association.protocol_version.load(Ordering::Relaxed) < StopMode::RESTART_SINCE {
-            logging::warn!(
-                node = %self.association.config.peer_name, actor = %self.path(),
-                "cannot restart an actor on a node of an earlier release; upgrade that node"
-            );
-            return;
-        }
-
-        self.send_stop(StopMode::Restart);
+        self.target.stop(StopMode::Restart);
     }
 
     fn is_stopped(&self) -> bool {
-        self.import.is_terminated()
+        self.target.import().is_terminated()
     }
 
     fn progress(&self) -> (Option<u64>, usize) {
@@ -256,22 +239,22 @@ impl AnyActor for RemoteRef {
     /// Returns 1 if a send would have to wait and 0 otherwise, as a stand-in for the remote actor's
     /// mailbox length, which is unknown on this node.
     fn utilization(&self) -> f64 {
-        if self.import.reserve().is_err() {
+        if self.target.reserve().is_err() {
             return 1.0;
         }
 
-        self.import.release(&mut Reservation::Granted);
+        self.target.release(&mut Reservation::Granted);
         0.0
     }
 
     fn watch(&self, watcher: Watcher) {
         self.unwatch_siblings(watcher.id);
-        self.import.watch(watcher);
+        self.target.import().watch(watcher);
     }
 
     fn unwatch(&self, watcher: WatcherId) {
         self.unwatch_siblings(watcher);
-        self.import.unwatch(watcher);
+        self.target.import().unwatch(watcher);
     }
 
     fn watch_needs_strong_ref(&self) -> bool {
@@ -282,13 +265,15 @@ impl AnyActor for RemoteRef {
 impl Association {
     /// Returns a reference to the peer's directory.
     pub(super) fn directory<M: Message>(self: &Arc<Self>) -> ActorRef<M> {
-        let actor = self.import(ExportId::DIRECTORY, 0, || Recipient {
+        let info = ActorInfo::untyped(Recipient {
             path: ActorPath::root("directory"),
             message_type: "DirectoryMsg",
             // Each request is an ask, so its caller gets the error.
             is_loss_tolerant: true,
         });
+        let hop = self.import(ExportId::DIRECTORY, info, None);
+        let hop = hop.expect("the limit does not apply to the directory");
 
-        ActorRef::new(Arc::new(RemoteRef::new(self, actor)))
+        ActorRef::new(Arc::new(RemoteRef::new(Target::Direct(hop))))
     }
 }

@@ -19,6 +19,7 @@ use serde::{Serialize, Serializer};
 use tokio::time::Instant;
 
 use super::Association;
+use super::forwarding::introductions::Introductions;
 use super::ref_counting::WireRef;
 use crate::codec::{self, CodecError};
 use crate::failure::catch_panic;
@@ -54,11 +55,19 @@ pub(in crate::remote) struct EncodedBody(Vec<u8>);
 
 impl EncodedBody {
     /// Replaces the empty descriptor list at the start of the body, without a second buffer.
-    fn set_descriptors(&mut self, descriptors: &VecDeque<Descriptor>) -> Result<(), CodecError> {
+    fn set_descriptors(&mut self, scope: &mut CodecScope) -> Result<(), CodecError> {
         debug_assert_eq!(self.0[0], 0, "the body starts with an empty list");
 
         let end = self.0.len();
-        postcard::to_extend(descriptors, &mut self.0).map_err(codec_error)?;
+        let introductions = scope.introduce_exports();
+        if introductions.is_empty() {
+            postcard::to_extend(&scope.descriptors, &mut self.0).map_err(codec_error)?;
+        } else {
+            scope.descriptors.push_back(Descriptor::Introductions);
+            let prefix = (&scope.descriptors, introductions.to_wire());
+            postcard::to_extend(&prefix, &mut self.0).map_err(codec_error)?;
+            scope.descriptors.pop_back();
+        }
 
         // The list's last byte takes the place of the empty list, and the others move before it.
         self.0.swap_remove(0);
@@ -103,6 +112,8 @@ pub(in crate::remote) struct CodecScope {
     /// The listed references and replies of a received message that the decoder passed over or
     /// rejected. The peer is asked to roll them back.
     pub(in crate::remote) skipped: Vec<Descriptor>,
+    /// When decoding, the hosts and grants of the message's references.
+    pub(in crate::remote) introductions: Introductions,
     /// The ID of the reply that the sender awaits, if the message is an ask.
     pub(in crate::remote) ask_reply_id: Option<u64>,
     /// When decoding, the time at which the sender stops waiting for that reply.
@@ -142,6 +153,7 @@ impl CodecScope {
             association: Arc::clone(association),
             descriptors: VecDeque::new(),
             skipped: Vec::new(),
+            introductions: Introductions::default(),
             ask_reply_id: None,
             ask_expires_at: None,
             loss_count: association.inbound_asks.loss_count(),
@@ -174,12 +186,12 @@ impl CodecScope {
         body.0.push(0);
 
         // `Serialize` implementations are user code and may panic.
-        let (outcome, scope) = self.enter(|| catch_panic(|| encode(&mut body.0)));
+        let (outcome, mut scope) = self.enter(|| catch_panic(|| encode(&mut body.0)));
         let encoded = outcome.map_err(codec_error).flatten();
 
         let body = encoded.and_then(|()| {
             if !scope.descriptors.is_empty() {
-                body.set_descriptors(&scope.descriptors)?;
+                body.set_descriptors(&mut scope)?;
             }
 
             let limit = scope.association.config.max_message_size();
@@ -194,6 +206,20 @@ impl CodecScope {
         });
 
         (body, scope)
+    }
+
+    /// Returns the introductions for the exports in the encoded message.
+    fn introduce_exports(&self) -> Introductions {
+        let mut introductions = Introductions::default();
+        for descriptor in &self.descriptors {
+            if let Descriptor::SenderHosted(export_id) = descriptor
+                && let Some(introduction) = self.association.exports.lock().introduction(export_id)
+            {
+                introductions.insert(*export_id, introduction);
+            }
+        }
+
+        introductions
     }
 
     /// Decodes a body produced by [`encode`](Self::encode). If decoding fails on or skips any of
@@ -247,9 +273,17 @@ impl CodecScope {
             return Ok(message);
         }
 
-        let (descriptors, message) = postcard::take_from_bytes(body)
+        let (descriptors, mut message) = postcard::take_from_bytes(body)
             .map_err(|error| codec_error(format_args!("invalid descriptor list: {error:?}")))?;
         self.descriptors = descriptors;
+
+        if self.descriptors.back() == Some(&Descriptor::Introductions) {
+            self.descriptors.pop_back();
+            (self.introductions, message) = postcard::take_from_bytes(message)
+                .ok()
+                .and_then(|(wire, rest)| Some((Introductions::from_wire(wire)?, rest)))
+                .ok_or_else(|| codec_error("invalid introductions"))?;
+        }
 
         if let Some(Descriptor::Trace(trace)) = self.descriptors.front() {
             self.trace = Some(*trace);

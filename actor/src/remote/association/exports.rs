@@ -1,5 +1,6 @@
 //! [`ExportTable`]: the local actors to which the peer may send messages.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,8 +10,10 @@ use rand_chacha::ChaCha12Rng;
 use rand_core::{Rng, SeedableRng};
 
 use super::Association;
-use super::any_ref::AnyRef;
+use super::any_ref::{AnyRef, Exportable};
 use super::drop_barrier::DropBarrier;
+use super::forwarding::grants::GrantedActor;
+use super::forwarding::introductions::Introduction;
 use super::ref_counting::TypedActorId;
 use crate::dead_letters::Recipient;
 use crate::refs::WatcherId;
@@ -49,7 +52,10 @@ pub(in crate::remote) trait AnyInboundQueue: Send + Sync {
     /// Returns the actor as its dead letters describe it.
     fn recipient(&self) -> Recipient;
 
-    fn actor(&self) -> AnyRef;
+    /// Delivers nothing until the last clone of the result is dropped. Barriers wait for that too.
+    fn close_gate(self: Arc<Self>) -> Arc<DropBarrier>;
+
+    fn is_gated(&self) -> bool;
 
     fn unwatch(&self, watcher: WatcherId);
 
@@ -77,9 +83,12 @@ pub(in crate::remote) struct ExportTable {
 /// An exported actor. References to it can be in flight in both directions, so both nodes count
 /// them, and the export is removed only when both counts are zero.
 pub(in crate::remote) struct Export {
-    /// The identity of the actor, unique across systems. `None` for the directory, which is never
-    /// looked up by identity.
-    actor_id: Option<TypedActorId>,
+    /// The actor. `None` for the directory, whose reference is never sent.
+    actor: Option<AnyRef>,
+    /// The actor's grant, if the peer can use one.
+    grant: Option<Grant>,
+    /// Holds back the messages of a claimed export until the peer opens it.
+    gate: Option<Arc<DropBarrier>>,
     owner: WatcherId,
     /// The ID under which the association watches the actor.
     watcher_id: WatcherId,
@@ -89,6 +98,11 @@ pub(in crate::remote) struct Export {
     /// The number of references to this local actor that are in flight from the peer: those that
     /// the peer reports having put in messages to this node, minus those received.
     returning_refs: i64,
+}
+
+struct Grant {
+    granted: Arc<GrantedActor>,
+    introduction: Introduction,
 }
 
 impl ExportTable {
@@ -119,37 +133,24 @@ impl ExportTable {
         Some(export_id.number)
     }
 
-    /// Exports an actor whose reference is sent for the first time, and returns the new ID.
-    pub(in crate::remote) fn insert(
-        &mut self,
-        id: TypedActorId,
-        owner: WatcherId,
-        watcher_id: WatcherId,
-        number: u64,
-        make_queue: impl FnOnce(ExportId) -> Arc<dyn AnyInboundQueue>,
-    ) -> ExportId {
-        debug_assert!(
-            !self.ids_by_actor.contains_key(&id),
-            "the actor is already exported"
-        );
-
+    /// Returns an ID for another export of the actor `number`.
+    pub(in crate::remote) fn new_id(&mut self, number: u64) -> ExportId {
         let key = self.key_rng.next_u64();
-        let export_id = ExportId { number, key };
-        let queue = make_queue(export_id);
-        self.queues.insert((owner, export_id), Arc::clone(&queue));
+        ExportId { number, key }
+    }
 
-        let export = Export {
-            actor_id: Some(id),
-            owner,
-            watcher_id,
-            queue,
-            sent_refs: 1,
-            returning_refs: 0,
-        };
+    /// Adds an export, which is from now on the one that is sent for its actor. An earlier one
+    /// exists only if the peer has claimed this one.
+    pub(in crate::remote) fn insert(&mut self, export_id: ExportId, export: Export) {
+        debug_assert!(!self.exports.contains_key(&export_id), "the ID is in use");
 
-        self.ids_by_actor.insert(id, export_id);
+        self.queues
+            .insert((export.owner, export_id), Arc::clone(&export.queue));
+        if let Some(actor) = &export.actor {
+            self.ids_by_actor
+                .insert(TypedActorId::of(actor.get()), export_id);
+        }
         self.exports.insert(export_id, export);
-        export_id
     }
 
     /// Exports the directory, which the peer can address without having received a reference.
@@ -159,7 +160,9 @@ impl ExportTable {
         queue: Arc<dyn AnyInboundQueue>,
     ) {
         let export = Export {
-            actor_id: None,
+            actor: None,
+            grant: None,
+            gate: None,
             owner: id,
             watcher_id: id,
             queue,
@@ -176,6 +179,68 @@ impl ExportTable {
         self.exports
             .get(export_id)
             .map(|export| Arc::clone(&export.queue))
+    }
+
+    pub(in crate::remote) fn actor(&self, export_id: &ExportId) -> Option<AnyRef> {
+        self.exports.get(export_id)?.actor.clone()
+    }
+
+    pub(in crate::remote) fn introduction(&self, export_id: &ExportId) -> Option<Introduction> {
+        let grant = self.exports.get(export_id)?.grant.as_ref()?;
+        Some(grant.introduction.clone())
+    }
+
+    fn grants(&self) -> impl Iterator<Item = &Grant> {
+        self.exports
+            .values()
+            .filter_map(|export| export.grant.as_ref())
+    }
+
+    pub(in crate::remote) fn granted_actors(&self) -> Vec<Arc<GrantedActor>> {
+        self.grants()
+            .map(|grant| Arc::clone(&grant.granted))
+            .collect()
+    }
+
+    /// Returns whether the peer may still reach an actor of another node through this one.
+    pub(in crate::remote) fn has_relays(&self) -> bool {
+        self.grants()
+            .any(|grant| matches!(grant.introduction, Introduction::Forwarded(_)))
+    }
+
+    pub(in crate::remote) fn set_gate(&mut self, export_id: &ExportId, gate: Arc<DropBarrier>) {
+        if let Some(export) = self.exports.get_mut(export_id) {
+            export.gate = Some(gate);
+        }
+    }
+
+    /// Takes the gate of a claimed export. The caller must drop it after releasing the lock.
+    pub(in crate::remote) fn take_gate(
+        &mut self,
+        export_id: &ExportId,
+    ) -> Option<(Arc<DropBarrier>, Arc<GrantedActor>)> {
+        let export = self.exports.get_mut(export_id)?;
+        let granted = Arc::clone(&export.grant.as_ref()?.granted);
+        Some((export.gate.take()?, granted))
+    }
+
+    /// Like [`take_gate`](Self::take_gate), for all exports.
+    pub(in crate::remote) fn take_gates(&mut self) -> Vec<Arc<DropBarrier>> {
+        self.exports
+            .values_mut()
+            .filter_map(|export| export.gate.take())
+            .collect()
+    }
+
+    /// Returns the inbound queues of all exports of the same actor as `export_id`.
+    pub(in crate::remote) fn queues_of_same_actor(
+        &self,
+        export_id: ExportId,
+    ) -> Vec<Arc<dyn AnyInboundQueue>> {
+        self.exports
+            .range(ExportId::all_with(export_id.number))
+            .map(|(_, export)| Arc::clone(&export.queue))
+            .collect()
     }
 
     /// Returns the inbound queues of all actors.
@@ -255,8 +320,11 @@ impl ExportTable {
     /// Removes an export. The caller must drop it after releasing the table's lock.
     pub(in crate::remote) fn remove(&mut self, export_id: &ExportId) -> Option<Export> {
         let export = self.exports.remove(export_id)?;
-        if let Some(id) = &export.actor_id {
-            self.ids_by_actor.remove(id);
+        if let Some(actor) = &export.actor
+            && let Entry::Occupied(sent) = self.ids_by_actor.entry(TypedActorId::of(actor.get()))
+            && sent.get() == export_id
+        {
+            sent.remove();
         }
 
         Some(export)
@@ -296,6 +364,34 @@ impl ExportTable {
 }
 
 impl Export {
+    /// Creates an export to which the peer has one reference.
+    pub(in crate::remote) fn new(
+        actor: &dyn Exportable,
+        watcher_id: WatcherId,
+        queue: Arc<dyn AnyInboundQueue>,
+        granted: Option<Arc<GrantedActor>>,
+    ) -> Self {
+        let grant = granted.map(|granted| {
+            granted.add_queue(&queue);
+            Grant {
+                introduction: Introduction::of(actor, &granted),
+                granted,
+            }
+        });
+
+        let port = actor.port();
+        Self {
+            actor: Some(actor.to_any_ref()),
+            grant,
+            gate: None,
+            owner: WatcherId::new(port.environment(), port.owner_id()),
+            watcher_id,
+            queue,
+            sent_refs: 1,
+            returning_refs: 0,
+        }
+    }
+
     /// Stops watching the actor on behalf of the peer.
     pub(in crate::remote) fn unwatch(&self) {
         self.queue.unwatch(self.watcher_id);

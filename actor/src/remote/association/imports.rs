@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use super::batcher::{MessageBatcher, OutgoingMessage};
-use super::ref_counting::TypedActorId;
+use super::forwarding::grants::GrantKey;
+use super::forwarding::introductions::Origin;
+use super::hop::Hop;
 use crate::dead_letters::Recipient;
 use crate::id::{ActorId, ActorPath};
 use crate::mailbox::{RefusalReason, Reservation, Waiters};
@@ -23,11 +25,9 @@ use crate::sync::SpinLock;
 #[derive(Default)]
 pub(in crate::remote) struct ImportTable {
     entries: BTreeMap<ExportId, ImportEntry>,
-    ids_by_actor: BTreeMap<TypedActorId, ExportId>,
 }
 
 struct ImportEntry {
-    id: TypedActorId,
     actor: Arc<Import>,
     /// The number of live references on this node to the remote actor.
     ref_count: usize,
@@ -43,31 +43,68 @@ impl ImportTable {
             .map(|entry| Arc::clone(&entry.actor))
     }
 
-    /// Returns the local ID of the actor at `path`, if it is already imported with another export
-    /// ID. The export IDs of one actor differ only in their keys.
+    /// Returns the entries of the actor `number`. Its export IDs differ only in their keys.
+    fn entries_of(&self, number: u64) -> impl Iterator<Item = &ImportEntry> {
+        let ids = ExportId::all_with(number);
+        self.entries.range(ids).map(|(_, entry)| entry)
+    }
+
+    /// Returns the local ID of the actor `number` at `path`, if it is already imported.
     pub(in crate::remote) fn id_of_same_actor(
         &self,
-        export_id: ExportId,
+        number: u64,
         path: &ActorPath,
     ) -> Option<ActorId> {
-        let with = |key| ExportId { key, ..export_id };
-        let (_, entry) = self.entries.range(with(u64::MIN)..=with(u64::MAX)).next()?;
+        let entry = self.entries_of(number).next()?;
 
         // A node of an earlier release can give one number to actors of different systems.
         (entry.actor.recipient.path == *path).then_some(entry.actor.id)
     }
 
-    /// Returns the imports of the same actor as `import` that have other message types.
+    /// Returns the other imports of the same actor as `import`.
     pub(in crate::remote) fn siblings(&self, import: &Import) -> Vec<Arc<Import>> {
-        let Some(entry) = self.entries.get(&import.export_id) else {
-            return Vec::new();
-        };
-
-        self.ids_by_actor
-            .range(TypedActorId::all_of(entry.id.actor))
-            .filter(|(_, export_id)| **export_id != import.export_id)
-            .filter_map(|(_, export_id)| self.get(export_id))
+        self.entries_of(import.export_id.number)
+            .map(|entry| &entry.actor)
+            .filter(|other| other.id == import.id && other.export_id != import.export_id)
+            .cloned()
             .collect()
+    }
+
+    /// Counts another local reference to the import that is in use with the same grant, if any.
+    pub(in crate::remote) fn share(
+        &mut self,
+        number: u64,
+        key: GrantKey,
+        fingerprint: u64,
+    ) -> Option<Arc<Import>> {
+        self.share_if(number, |import| import.is_granted(key, fingerprint))
+    }
+
+    /// Like [`share`](Self::share), for the grant of `import` if that has only one reference yet.
+    pub(in crate::remote) fn share_older(&mut self, import: &Import) -> Option<Arc<Import>> {
+        let origin = import.origin.as_ref()?;
+        if self.entries.get(&import.export_id)?.ref_count > 1 {
+            return None;
+        }
+
+        self.share_if(origin.number, |other| {
+            other.export_id != import.export_id && other.is_granted(origin.key, import.fingerprint)
+        })
+    }
+
+    fn share_if(
+        &mut self,
+        number: u64,
+        is_wanted: impl Fn(&Import) -> bool,
+    ) -> Option<Arc<Import>> {
+        // The peer may already have removed an export that this node has released.
+        let (_, entry) = self
+            .entries
+            .range_mut(ExportId::all_with(number))
+            .find(|(_, entry)| entry.ref_count > 0 && is_wanted(&entry.actor))?;
+
+        entry.ref_count += 1;
+        Some(Arc::clone(&entry.actor))
     }
 
     /// Counts a received reference and returns its import, or `None` if it is not yet imported.
@@ -82,21 +119,26 @@ impl ImportTable {
     }
 
     /// Counts another local reference to `actor`.
-    pub(in crate::remote) fn add_ref(&mut self, actor: &Import) {
-        if let Some(entry) = self.entries.get_mut(&actor.export_id) {
+    pub(in crate::remote) fn add_ref(&mut self, actor: &Arc<Import>) {
+        if let Some(entry) = self.entry_of(actor) {
             entry.ref_count += 1;
         }
     }
 
+    /// Returns the entry of `actor`, unless it has terminated. A later import can have its ID.
+    fn entry_of(&mut self, actor: &Arc<Import>) -> Option<&mut ImportEntry> {
+        let entry = self.entries.get_mut(&actor.export_id)?;
+        Arc::ptr_eq(&entry.actor, actor).then_some(entry)
+    }
+
     /// Adds an actor whose reference was received for the first time.
-    pub(in crate::remote) fn insert(&mut self, id: TypedActorId, actor: &Arc<Import>) {
+    pub(in crate::remote) fn insert(&mut self, actor: &Arc<Import>) {
         debug_assert!(
             !self.entries.contains_key(&actor.export_id),
             "the actor is already imported"
         );
 
         let entry = ImportEntry {
-            id,
             actor: Arc::clone(actor),
             ref_count: 1,
             release_counts: ReleaseCounts {
@@ -105,25 +147,17 @@ impl ImportTable {
             },
         };
 
-        self.ids_by_actor.insert(id, actor.export_id);
         self.entries.insert(actor.export_id, entry);
     }
 
-    /// Records that a message to the peer contains a reference to the peer's own actor `id`, and
-    /// returns its export ID. Returns `None` if the actor was not imported from this peer.
+    /// Records that a message to the peer contains a reference to the peer's own `actor`, and
+    /// returns its export ID. Returns `None` if the actor has terminated.
     pub(in crate::remote) fn record_ref_sent_back(
         &mut self,
-        id: &TypedActorId,
+        actor: &Arc<Import>,
     ) -> Option<ExportId> {
-        let export_id = *self.ids_by_actor.get(id)?;
-
-        // The peer may already have removed an export that this node has released.
-        let entry = self
-            .entries
-            .get_mut(&export_id)
-            .filter(|entry| entry.ref_count > 0)?;
-        entry.release_counts.sent_back += 1;
-        Some(export_id)
+        self.entry_of(actor)?.release_counts.sent_back += 1;
+        Some(actor.export_id)
     }
 
     /// Stops counting one reference to the peer's actor `export_id` as sent to the peer, because
@@ -136,9 +170,7 @@ impl ImportTable {
 
     /// Decrements an imported actor's count of local references after one is dropped.
     pub(in crate::remote) fn drop_ref(&mut self, actor: &Arc<Import>) {
-        if let Some(entry) = self.entries.get_mut(&actor.export_id)
-            && Arc::ptr_eq(&entry.actor, actor)
-        {
+        if let Some(entry) = self.entry_of(actor) {
             entry.ref_count -= 1;
         }
     }
@@ -164,14 +196,7 @@ impl ImportTable {
     }
 
     pub(in crate::remote) fn remove(&mut self, export_id: &ExportId) -> Option<Arc<Import>> {
-        let entry = self.entries.remove(export_id)?;
-
-        // A new export of the actor can arrive before the end of the previous one.
-        if self.ids_by_actor.get(&entry.id) == Some(export_id) {
-            self.ids_by_actor.remove(&entry.id);
-        }
-
-        Some(entry.actor)
+        self.entries.remove(export_id).map(|entry| entry.actor)
     }
 
     pub(in crate::remote) fn len(&self) -> usize {
@@ -186,11 +211,30 @@ impl ImportTable {
     }
 
     pub(in crate::remote) fn remove_all(&mut self) -> Vec<Arc<Import>> {
-        self.ids_by_actor.clear();
         mem::take(&mut self.entries)
             .into_values()
             .map(|entry| entry.actor)
             .collect()
+    }
+}
+
+/// What a received reference says about its actor.
+pub(in crate::remote) struct ActorInfo {
+    /// The fingerprint of the message type.
+    pub(in crate::remote) fingerprint: u64,
+    pub(in crate::remote) recipient: Recipient,
+    /// Whether the reference stands for the key of a sharded actor.
+    pub(in crate::remote) is_sharded: bool,
+}
+
+impl ActorInfo {
+    /// Describes an actor whose reference is never sent on.
+    pub(in crate::remote) const fn untyped(recipient: Recipient) -> Self {
+        Self {
+            fingerprint: 0,
+            recipient,
+            is_sharded: false,
+        }
     }
 }
 
@@ -203,6 +247,9 @@ pub(in crate::remote) struct Import {
     pub(in crate::remote) fingerprint: u64,
     /// The actor's path on its own node, and its message type.
     pub(in crate::remote) recipient: Arc<Recipient>,
+    pub(in crate::remote) is_sharded: bool,
+    /// What another node needs to claim the actor, if its host has granted that.
+    pub(in crate::remote) origin: Option<Origin>,
     state: SpinLock<ImportState>,
 }
 
@@ -216,6 +263,13 @@ struct ImportState {
     stop_reason: Option<StopReason>,
     /// Whether senders must wait because the link has too many unacknowledged bytes.
     is_backpressured: bool,
+    claim: Option<PendingClaim>,
+}
+
+/// A claim that the peer has not answered yet.
+struct PendingClaim {
+    /// The forwarder's reference keeps the grant alive until then.
+    _relay: Option<Arc<Hop>>,
 }
 
 impl ImportState {
@@ -228,8 +282,8 @@ impl Import {
     pub(in crate::remote) fn new(
         id: ActorId,
         export_id: ExportId,
-        fingerprint: u64,
-        recipient: Recipient,
+        info: ActorInfo,
+        origin: Option<Origin>,
     ) -> Self {
         let state = ImportState {
             window: SendWindow::new(),
@@ -238,15 +292,82 @@ impl Import {
             watchers: BTreeMap::new(),
             stop_reason: None,
             is_backpressured: false,
+            claim: None,
         };
 
         Self {
             id,
             export_id,
-            fingerprint,
-            recipient: Arc::new(recipient),
+            fingerprint: info.fingerprint,
+            recipient: Arc::new(info.recipient),
+            is_sharded: info.is_sharded,
+            origin,
             state: SpinLock::new(state),
         }
+    }
+
+    /// Creates the import with which to claim the actor at `origin`, to which this one is a relay.
+    /// `random` tells its export from all others of that actor.
+    pub(in crate::remote) fn behind_relay(
+        &self,
+        id: ActorId,
+        origin: &Origin,
+        random: u64,
+    ) -> Self {
+        let export_id = ExportId {
+            number: origin.number,
+            key: random,
+        };
+        let info = ActorInfo {
+            fingerprint: self.fingerprint,
+            recipient: Recipient::clone(&self.recipient),
+            is_sharded: self.is_sharded,
+        };
+
+        Self::new(id, export_id, info, Some(origin.clone()))
+    }
+
+    /// Returns whether a reference with `key` and `fingerprint` allows what this import does.
+    pub(in crate::remote) fn is_granted(&self, key: GrantKey, fingerprint: u64) -> bool {
+        let matches = |origin: &Origin| origin.key.matches(key, fingerprint);
+        self.fingerprint == fingerprint && self.origin.as_ref().is_some_and(matches)
+    }
+
+    /// Starts to accept messages, and keeps `relay` until the peer has answered the claim. Senders
+    /// that already wait need [`admit_waiters`](Self::admit_waiters).
+    pub(in crate::remote) fn start_claim(&self, relay: Option<Arc<Hop>>) {
+        let mut state = self.state.lock();
+        state.is_backpressured = false;
+        state.claim = Some(PendingClaim { _relay: relay });
+    }
+
+    pub(in crate::remote) fn finish_claim(&self) {
+        let claim = self.state.lock().claim.take();
+        drop(claim);
+    }
+
+    pub(in crate::remote) fn is_being_claimed(&self) -> bool {
+        self.state.lock().claim.is_some()
+    }
+
+    /// Reserves credit for `count` senders that had reserved it on a relay.
+    pub(in crate::remote) fn take_over_reservations(&self, count: u64) {
+        self.state.lock().window.add_reservations(count);
+    }
+
+    /// Assigns any available credit to waiting senders.
+    pub(in crate::remote) fn admit_waiters(&self) {
+        self.update(|_| ());
+    }
+
+    /// Makes the waiting senders poll again.
+    pub(in crate::remote) fn wake_waiters(&self) {
+        let waiting = self.state.lock().waiters.detach_wakers();
+        waiting.into_iter().for_each(Waker::wake);
+    }
+
+    pub(in crate::remote) fn stop_reason(&self) -> Option<StopReason> {
+        self.state.lock().stop_reason.clone()
     }
 
     pub(in crate::remote) fn is_terminated(&self) -> bool {
@@ -422,10 +543,19 @@ impl Import {
         state.stop_reason.get_or_insert_with(|| reason.clone());
         let waiting = state.waiters.take_all_wakers();
         let watchers = mem::take(&mut state.watchers);
+        let claim = state.claim.take();
         drop(state);
 
+        drop(claim);
         waiting.into_iter().for_each(Waker::wake);
         watchers
+    }
+
+    /// Like [`terminate`](Self::terminate), and notifies the watchers at once.
+    pub(in crate::remote) fn terminate_now(&self, reason: &StopReason) {
+        for notify in self.terminate(reason).into_values() {
+            notify(self.terminated_signal(reason.clone()));
+        }
     }
 
     pub(in crate::remote) fn watch(&self, watcher: Watcher) {

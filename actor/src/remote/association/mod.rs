@@ -7,11 +7,16 @@ pub(super) mod codec_scope;
 pub(super) mod command;
 pub(super) mod draining_queues;
 pub(super) mod drop_barrier;
+pub(super) mod exporting;
 pub(super) mod exports;
+pub(super) mod forwarding;
+pub(super) mod hop;
+pub(super) mod importing;
 pub(super) mod imports;
 pub(super) mod inbound_asks;
 pub(super) mod outbound_asks;
 pub(super) mod ref_counting;
+pub(super) mod target;
 pub(super) mod wire_reply;
 
 use std::sync::atomic::{AtomicU16, AtomicU64};
@@ -37,10 +42,19 @@ use codec_scope::{CodecScope, Message};
 use command::LinkCommand;
 use drop_barrier::DropBarrier;
 use exports::{AnyInboundQueue, Export, ExportTable};
+use forwarding::Forwarding;
+use forwarding::introductions::Host;
 use imports::{Import, ImportTable};
 use inbound_asks::InboundAsks;
 use outbound_asks::OutboundAsks;
 use wire_reply::{WireReply, WireStopReason};
+
+/// The maximum size of an association's export table, and of its import table. Each slow actor can
+/// use 1 MiB of buffer on both nodes.
+const MAX_ACTORS: usize = 100_000;
+
+/// The error for a reference that exceeds [`MAX_ACTORS`].
+const TOO_MANY_ACTORS: &str = "the limit of 100,000 actor references for this peer is reached";
 
 /// The peer and channel of an association, and the peer's permissions.
 #[derive(Clone)]
@@ -49,6 +63,7 @@ pub(super) struct AssociationConfig {
     pub(super) channel: Channel,
     /// Whether the peer may stop local actors and spawn actors of registered types.
     pub(super) is_trusted: bool,
+    pub(super) forwarding: Weak<Forwarding>,
 }
 
 impl AssociationConfig {
@@ -87,6 +102,10 @@ pub(super) struct Association {
     commands: UnboundedSender<LinkCommand>,
     /// The peer process with which the session was last established.
     pub(super) peer_instance: Mutex<Option<Instance>>,
+    /// That process as the host of forwarded references, if it takes part in forwarding.
+    host: Mutex<Option<Arc<Host>>>,
+    /// The address at which this node has last reached the peer, if it has dialed.
+    pub(super) dialed_address: Mutex<Option<String>>,
     /// The version of the protocol in that session.
     pub(super) protocol_version: AtomicU16,
     /// Since when the link has waited for an acknowledgment, in microseconds of the system's
@@ -112,19 +131,16 @@ impl Association {
         // Start the timers even if the system has no actors: blocked senders need timeouts.
         environment.runtime();
 
-        let mut seed = [0; 32];
-        for chunk in seed.chunks_mut(8) {
-            chunk.copy_from_slice(&environment.random().to_le_bytes());
-        }
-
         Arc::new(Self {
             environment: Arc::clone(environment),
             config,
             commands,
             peer_instance: Mutex::default(),
+            host: Mutex::default(),
+            dialed_address: Mutex::default(),
             protocol_version: AtomicU16::new(0),
             waiting_since_micros: AtomicU64::new(u64::MAX),
-            exports: Mutex::new(ExportTable::new(seed)),
+            exports: Mutex::new(ExportTable::new(random_seed(environment))),
             outbound_asks: OutboundAsks::new(environment.random()),
             inbound_asks: InboundAsks::default(),
             imports: Mutex::default(),
@@ -275,6 +291,10 @@ impl Association {
                     self.rollback_descriptors(&descriptors, error.as_ref());
                 }
             }
+            Header::Claim(export_id) => self.handle_claim(export_id, &packet.body),
+            Header::Claimed(export_id) => self.handle_claimed(&export_id),
+            Header::Flush(export_id, reply_id) => self.handle_flush(&export_id, reply_id),
+            Header::Open(export_id) => self.handle_open(&export_id),
             // The dispatcher handles these.
             Header::Messages { .. } | Header::Fragment(_) => {}
         }
@@ -310,12 +330,16 @@ impl Association {
         self.send(Packet::new(Header::Terminated(export_id), body.into()));
     }
 
-    /// Handles the termination of an imported actor. Each watcher is notified only after the
-    /// messages that it has already received from the peer are in its mailbox.
     fn handle_terminated(self: &Arc<Self>, export_id: ExportId, reason: &StopReason) {
         let actor = self.imports.lock().remove(&export_id);
-        let Some(actor) = actor else { return };
+        if let Some(actor) = actor {
+            self.terminate_import(&actor, reason);
+        }
+    }
 
+    /// Handles the termination of an imported actor. Each watcher is notified only after the
+    /// messages that it has already received from the peer are in its mailbox.
+    fn terminate_import(&self, actor: &Import, reason: &StopReason) {
         for (watcher, notify) in actor.terminate(reason) {
             let terminated = actor.terminated_signal(reason.clone());
             let barrier = DropBarrier::new(move || notify(terminated));
@@ -337,7 +361,7 @@ impl Association {
 
         let export_id = match packet.header {
             Header::Messages { to, .. } => to,
-            Header::Watch(export_id) => {
+            Header::Watch(export_id) | Header::Claim(export_id) => {
                 self.handle_terminated(export_id, &StopReason::NodeLost);
                 return;
             }
@@ -380,6 +404,8 @@ impl Association {
     /// Cleans up after the peer has left or been lost: fails pending asks and `unsent` packets, and
     /// terminates all imports.
     pub(super) fn close(self: &Arc<Self>, unsent: impl Iterator<Item = Packet>, closure: Closure) {
+        self.stop_forwarding();
+
         for packet in unsent {
             self.handle_undelivered(&packet, DeliveryOutcome::Unreachable);
         }
@@ -409,9 +435,7 @@ impl Association {
 
         let imports = self.imports.lock().remove_all();
         for actor in imports {
-            for (_, notify) in actor.terminate(&StopReason::NodeLost) {
-                notify(actor.terminated_signal(StopReason::NodeLost));
-            }
+            actor.terminate_now(&StopReason::NodeLost);
 
             if closure == Closure::PeerLost {
                 self.record_lost(
@@ -422,4 +446,14 @@ impl Association {
             }
         }
     }
+}
+
+/// Returns the seed for a generator of secrets.
+fn random_seed(environment: &Environment) -> [u8; 32] {
+    let mut seed = [0; 32];
+    for chunk in seed.chunks_mut(8) {
+        chunk.copy_from_slice(&environment.random().to_le_bytes());
+    }
+
+    seed
 }

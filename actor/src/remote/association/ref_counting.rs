@@ -1,14 +1,4 @@
 //! Reference counting for the actor references and replies that cross an association.
-//!
-//! # Design
-//!
-//! References are scoped to one association. A reference that is forwarded to a third node is
-//! relayed by the forwarding node, so references need no addresses and no node connects to a peer
-//! that it was not told about. This costs a hop, and the reference dies with the relaying node.
-//! That node forwards messages reliably, and does not stop actors on behalf of others.
-//!
-//! For the same reason, a reference that was received on one of a peer's two channels and is sent
-//! back on the other does not become local again. It is relayed through the sender.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -17,9 +7,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::Association;
+use super::any_ref::Exportable;
 use super::imports::Import;
 use super::wire_reply::WireReply;
-use crate::dead_letters::Recipient;
 use crate::refs::{AskError, WatcherId};
 use crate::remote::wire::{Descriptor, ExportId, Header, Packet};
 use crate::signal::StopReason;
@@ -55,6 +45,14 @@ pub(in crate::remote) struct TypedActorId {
 }
 
 impl TypedActorId {
+    pub(in crate::remote) fn of(actor: &dyn Exportable) -> Self {
+        let port = actor.port();
+        Self {
+            actor: WatcherId::new(port.environment(), port.id()),
+            fingerprint: actor.fingerprint(),
+        }
+    }
+
     /// Returns the IDs of `actor` with every message type.
     pub(in crate::remote) fn all_of(actor: WatcherId) -> RangeInclusive<Self> {
         let with = |fingerprint| Self { actor, fingerprint };
@@ -63,36 +61,6 @@ impl TypedActorId {
 }
 
 impl Association {
-    pub(in crate::remote) fn import(
-        self: &Arc<Self>,
-        export_id: ExportId,
-        fingerprint: u64,
-        recipient: impl FnOnce() -> Recipient,
-    ) -> Arc<Import> {
-        let actor = {
-            let mut imports = self.imports.lock();
-            if let Some(existing) = imports.record_ref_received(&export_id) {
-                return existing;
-            }
-
-            let recipient = recipient();
-            let id = imports
-                .id_of_same_actor(export_id, &recipient.path)
-                .unwrap_or_else(|| self.environment.next_id());
-            let actor = Arc::new(Import::new(id, export_id, fingerprint, recipient));
-            let typed_id = TypedActorId {
-                actor: self.watcher_id(id),
-                fingerprint,
-            };
-            imports.insert(typed_id, &actor);
-            actor
-        };
-
-        // The actor may have terminated since the peer encoded the reference.
-        self.send(Packet::new(Header::Watch(export_id), Bytes::new()));
-        actor
-    }
-
     /// Handles the drop of a local reference to an imported actor.
     pub(in crate::remote) fn drop_import_ref(self: &Arc<Self>, actor: &Arc<Import>) {
         self.imports.lock().drop_ref(actor);
@@ -184,7 +152,7 @@ impl Association {
                     self.imports.lock().rollback_sent_ref(export_id);
                     self.release_import(*export_id);
                 }
-                Descriptor::Trace(_) | Descriptor::Deadline(_) => {}
+                Descriptor::Trace(_) | Descriptor::Deadline(_) | Descriptor::Introductions => {}
             }
         }
     }

@@ -143,6 +143,12 @@ impl SendWindow {
         has_credit
     }
 
+    /// Reserves credit for `count` messages that had reserved it in another window. No window has
+    /// room for more reservations than a new one.
+    pub(in crate::remote) const fn add_reservations(&mut self, count: u64) {
+        self.reserved += count;
+    }
+
     /// Cancels the reservation of credit for one message.
     pub(in crate::remote) const fn release(&mut self) {
         self.reserved -= 1;
@@ -257,8 +263,13 @@ impl<T> RecvBuffer<T> {
     /// mailbox. Drops it if there are none.
     pub(in crate::remote) fn push_if_pending(&mut self, item: T) {
         if self.has_pending() {
-            self.queue.push_back(item);
+            self.push_marker(item);
         }
+    }
+
+    /// Queues `item`, a marker that consumes no credit.
+    pub(in crate::remote) fn push_marker(&mut self, item: T) {
+        self.queue.push_back(item);
     }
 
     /// Returns `true` if some received messages are not yet in the mailbox.

@@ -443,6 +443,7 @@ impl Link {
                     .connection
                     .as_ref()
                     .map(|connection| connection.peer_instance.clone());
+                self.association.start_forwarding(peer.version);
 
                 PeerState::Connected
             }

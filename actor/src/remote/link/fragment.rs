@@ -44,7 +44,7 @@ impl Fragmenter {
             return Some(packet);
         }
 
-        let Some(destination) = packet.destination() else {
+        let Some(destination) = packet.destination().map(Destination::lane) else {
             return Some(packet);
         };
 
@@ -72,7 +72,8 @@ impl Fragmenter {
             // Once a fragment is sent, the rest must follow, even after a reconnect.
             first.is_reliable = true;
             let fragment = first.body.split_to(MAX_FRAGMENT_SIZE);
-            Some(Packet::new(Header::Fragment(destination), fragment))
+            let header = Header::Fragment(first.destination()?);
+            Some(Packet::new(header, fragment))
         } else {
             queue.pop_front()
         };

@@ -3,7 +3,7 @@
 use std::any::type_name;
 use std::iter::successors;
 use std::ptr::from_ref;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -16,31 +16,21 @@ use super::routed::ShardedRefFn;
 use crate::codec::reflection::{Embedded, MessageType, StoredType};
 use crate::dead_letters::Recipient;
 use crate::id::ActorPath;
-use crate::refs::{ActorRef, AnyActor, Reply, Watcher, WatcherId};
+use crate::refs::{ActorRef, Reply};
 use crate::remote::association::Association;
+use crate::remote::association::any_ref::AnyRef;
 use crate::remote::association::codec_scope::{self, Message};
-use crate::remote::association::imports::Import;
+use crate::remote::association::exporting::{MAX_PATH_LEN, PATH_TOO_LONG, SHARDED_PREFIX};
+use crate::remote::association::forwarding::introductions::Introductions;
+use crate::remote::association::importing::Received;
+use crate::remote::association::imports::ActorInfo;
 use crate::remote::association::inbound_asks::RemoteReply;
-use crate::remote::association::ref_counting::{TypedActorId, WireRef};
+use crate::remote::association::ref_counting::WireRef;
 use crate::remote::association::wire_reply::PendingReply;
-use crate::remote::inbound_queue::InboundQueue;
 use crate::remote::remote_ref::RemoteRef;
-use crate::remote::wire::{Descriptor, ExportId};
-use crate::signal::{StopReason, Terminated};
+use crate::remote::wire::Descriptor;
 
-/// The maximum size of an association's export table, and of its import table. Each slow actor can
-/// use 1 MiB of buffer on both nodes.
-const MAX_ACTORS_PER_ASSOCIATION: usize = 100_000;
-
-/// The maximum length of an actor path in a reference, in bytes. It allows about ten names.
-const MAX_PATH_LEN: usize = 4_096;
-
-/// Precedes the path of a reference that stands for the key of a sharded actor.
-const SHARDED_PREFIX: &str = "sharded:";
-
-/// The error for a reference that exceeds [`MAX_ACTORS_PER_ASSOCIATION`].
-const TOO_MANY_ACTORS: &str = "the limit of 100,000 actor references for this peer is reached";
-const PATH_TOO_LONG: &str = "the path of a referenced actor exceeds 4 KiB";
+const OTHER_TYPE: &str = "the referenced actor has another message type";
 
 #[cfg(feature = "remote")]
 impl<M: RemoteMessage> ActorRef<M> {
@@ -81,7 +71,9 @@ impl<'de, M: RemoteMessage> Deserialize<'de> for ActorRef<M> {
                 return Err(codec_scope::UNLISTED_DESCRIPTOR);
             }
 
-            let actor = scope.association.decode_ref(wire_ref);
+            let actor = scope
+                .association
+                .decode_ref(&wire_ref, &scope.introductions);
             if actor.is_err() {
                 scope.skipped.push(descriptor);
             }
@@ -167,178 +159,89 @@ fn export_reply(slot: Option<Arc<dyn PendingReply>>) -> Result<Option<u64>, &'st
 }
 
 impl Association {
-    /// Returns the wire form of `actor`. Unless the actor lives on the peer, this exports it, which
-    /// allows the peer to send messages to it.
-    pub(in crate::remote) fn encode_ref<M: RemoteMessage>(
+    /// Resolves a reference received from the peer, importing the actor unless it is a local one.
+    pub(in crate::remote) fn decode_ref<M: RemoteMessage>(
         self: &Arc<Self>,
-        actor: &ActorRef<M>,
-    ) -> Result<WireRef, &'static str> {
-        let port = actor.inner();
-        let fingerprint = fingerprint::<M>();
-        let id = TypedActorId {
-            actor: WatcherId::new(port.environment(), port.id()),
-            fingerprint,
+        wire_ref: &WireRef,
+        introductions: &Introductions,
+    ) -> Result<ActorRef<M>, &'static str> {
+        let message_type = ExpectedType {
+            fingerprint: fingerprint::<M>(),
+            name: type_name::<M>(),
+            is_loss_tolerant: M::IS_LOSS_TOLERANT,
+            accepts: |actor| actor.downcast::<M>().is_some(),
         };
 
-        // The actor's node, or one that routes to a sharded actor, narrows the reference again.
-        let original = port.narrowed_from().unwrap_or(&**port);
-        if let Some(export_id) = self.send_back(id, original) {
-            return Ok(WireRef::ReceiverHosted(export_id));
+        match self.receive_ref(wire_ref, &message_type, introductions)? {
+            Received::Local(actor) => actor.downcast().ok_or(OTHER_TYPE),
+            Received::Remote(target) => Ok(ActorRef::new(Arc::new(RemoteRef::new(target)))),
+        }
+    }
+
+    /// Runs the part of [`decode_ref`](Self::decode_ref) that is the same for all message types.
+    fn receive_ref(
+        self: &Arc<Self>,
+        wire_ref: &WireRef,
+        message_type: &ExpectedType,
+        introductions: &Introductions,
+    ) -> Result<Received, &'static str> {
+        let (export_id, path, fingerprint) = match wire_ref {
+            WireRef::SenderHosted(export_id, path, fingerprint) => (export_id, path, *fingerprint),
+            WireRef::ReceiverHosted(export_id) => {
+                let returned = self.returned_actor(export_id);
+                if let Received::Local(actor) = &returned {
+                    if !(message_type.accepts)(actor) {
+                        return Err(OTHER_TYPE);
+                    }
+                    self.record_ref_returned(*export_id);
+                }
+
+                return Ok(returned);
+            }
+        };
+
+        if fingerprint != message_type.fingerprint {
+            return Err("the referenced actor's message type has a different name");
         }
 
-        let prefix = if original.is_sharded() {
-            SHARDED_PREFIX
-        } else {
-            ""
-        };
-        let path = [prefix, port.path().as_str()].concat();
         if path.len() > MAX_PATH_LEN {
             return Err(PATH_TOO_LONG);
         }
 
-        let owner = WatcherId::new(port.environment(), port.owner_id());
-        let watcher_id = self.watcher_id(self.environment.next_id());
-        let export_id = {
-            let mut exports = self.exports.lock();
-            if let Some(export_id) = exports.reexport(&id) {
-                return Ok(WireRef::SenderHosted(export_id, path, fingerprint));
-            }
-
-            if exports.len() >= MAX_ACTORS_PER_ASSOCIATION {
-                return Err(TOO_MANY_ACTORS);
-            }
-
-            let make_queue =
-                |export_id| InboundQueue::new(self, export_id, actor, M::NARROWINGS) as _;
-            let number = exports
-                .number_of(id.actor)
-                .unwrap_or_else(|| self.new_number(original));
-            exports.insert(id, owner, watcher_id, number, make_queue)
+        let sharded_path = path.strip_prefix(SHARDED_PREFIX);
+        let info = ActorInfo {
+            fingerprint,
+            recipient: Recipient {
+                path: ActorPath::root(sharded_path.unwrap_or(path).trim_start_matches('/')),
+                message_type: message_type.name,
+                is_loss_tolerant: message_type.is_loss_tolerant,
+            },
+            is_sharded: sharded_path.is_some(),
         };
+        let introduction = introductions.get(export_id);
+        let hop = self.import(*export_id, info, introduction)?;
 
-        let association = Arc::downgrade(self);
-        let notify = Box::new(move |terminated: Terminated| {
-            handle_export_terminated(&association, export_id, terminated.reason)
-        });
-        port.watch(Watcher {
-            id: watcher_id,
-            callback: notify,
-        });
-
-        Ok(WireRef::SenderHosted(export_id, path, fingerprint))
-    }
-
-    /// Returns the peer's export ID for one of its own actors, and counts the reference as sent.
-    fn send_back(&self, id: TypedActorId, original: &dyn AnyActor) -> Option<ExportId> {
-        let mut imports = self.imports.lock();
-        imports.record_ref_sent_back(&id).or_else(|| {
-            let fingerprint = original.imported_as()?;
-            imports.record_ref_sent_back(&TypedActorId { fingerprint, ..id })
+        // This node's own reference does not depend on the sender. The import is needed in either
+        // case, because dropping it releases the sender's export.
+        let own = sharded_path.and_then(|path| self.sharded_ref(path));
+        Ok(match own.filter(|own| (message_type.accepts)(own)) {
+            Some(own) => Received::Local(own),
+            None => self.resolve(hop, introduction),
         })
     }
 
-    /// Returns the number by which the peer tells `actor` from all others of this node.
-    fn new_number(&self, actor: &dyn AnyActor) -> u64 {
-        // IDs are unique only within a system.
-        if Arc::ptr_eq(actor.environment(), &self.environment) {
-            actor.id().as_u64()
-        } else {
-            self.environment.next_id().as_u64()
-        }
-    }
-
-    /// Resolves a reference received from the peer, importing the actor if it lives there.
-    pub(in crate::remote) fn decode_ref<M: RemoteMessage>(
-        self: &Arc<Self>,
-        wire_ref: WireRef,
-    ) -> Result<ActorRef<M>, &'static str> {
-        match wire_ref {
-            WireRef::SenderHosted(export_id, path, peer_fingerprint) => {
-                if peer_fingerprint != fingerprint::<M>() {
-                    return Err("the referenced actor's message type has a different name");
-                }
-
-                if path.len() > MAX_PATH_LEN {
-                    return Err(PATH_TOO_LONG);
-                }
-
-                let is_known = self.imports.lock().get(&export_id).is_some();
-                if !is_known && self.imports.lock().len() >= MAX_ACTORS_PER_ASSOCIATION {
-                    return Err(TOO_MANY_ACTORS);
-                }
-
-                let sharded_path = path.strip_prefix(SHARDED_PREFIX);
-                let actor = self.import(export_id, peer_fingerprint, || Recipient {
-                    path: ActorPath::root(sharded_path.unwrap_or(&path).trim_start_matches('/')),
-                    message_type: type_name::<M>(),
-                    is_loss_tolerant: M::IS_LOSS_TOLERANT,
-                });
-                let relayed = ActorRef::new(Arc::new(RemoteRef::new(self, actor)));
-
-                // This node's own reference does not depend on the sender. The import is needed in
-                // either case, because dropping it releases the sender's export.
-                let own = sharded_path.and_then(|path| self.sharded_ref(path));
-                Ok(own.unwrap_or(relayed))
-            }
-            WireRef::ReceiverHosted(export_id) => {
-                let queue = self.exports.lock().queue(&export_id);
-                let Some(queue) = queue else {
-                    return Ok(self.dead_ref());
-                };
-
-                let actor = queue
-                    .actor()
-                    .downcast()
-                    .ok_or("the referenced actor has another message type")?;
-
-                self.exports.lock().record_ref_returned(&export_id);
-                self.release_export(export_id);
-
-                Ok(actor)
-            }
-        }
-    }
-
     /// Returns a reference to the sharded actor at `path`, if this node routes to its type.
-    fn sharded_ref<M: RemoteMessage>(&self, path: &str) -> Option<ActorRef<M>> {
+    fn sharded_ref(&self, path: &str) -> Option<AnyRef> {
         let (parent, name) = path.rsplit_once('/')?;
-        self.environment.services.get::<ShardedRefFn>(parent)?(name)?.downcast()
-    }
-
-    /// Returns a stopped reference for use when a message from the peer refers to a local actor
-    /// that has since terminated, so that the message is still delivered. Forged references also
-    /// resolve to it.
-    fn dead_ref<M: RemoteMessage>(self: &Arc<Self>) -> ActorRef<M> {
-        let actor = self.dead_import.get_or_init(|| {
-            let actor = Import::new(
-                self.environment.next_id(),
-                ExportId::NULL,
-                0,
-                Recipient::unknown(),
-            );
-            actor.terminate(&StopReason::Stopped);
-
-            Arc::new(actor)
-        });
-
-        ActorRef::new(Arc::new(RemoteRef::new(self, Arc::clone(actor))))
+        self.environment.services.get::<ShardedRefFn>(parent)?(name)
     }
 }
 
-/// Removes the export of a terminated actor and notifies the peer.
-fn handle_export_terminated(
-    association: &Weak<Association>,
-    export_id: ExportId,
-    reason: StopReason,
-) {
-    let Some(association) = association.upgrade() else {
-        return;
-    };
-
-    let export = association.exports.lock().remove_terminated(export_id);
-    if let Some(export) = export {
-        export.remove_queue_when_drained(export_id, &association);
-    }
-
-    association.send_terminated(export_id, reason);
+/// The message type of the reference that is being decoded.
+struct ExpectedType {
+    fingerprint: u64,
+    name: &'static str,
+    is_loss_tolerant: bool,
+    /// Returns whether a local actor has this type, or accepts it as a protocol.
+    accepts: fn(&AnyRef) -> bool,
 }

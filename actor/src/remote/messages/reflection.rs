@@ -1,7 +1,7 @@
 //! Lets the schema test decode messages with references and replies (feature `testkit`).
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use tokio::sync::mpsc::unbounded_channel;
 
@@ -49,6 +49,7 @@ impl Default for DetachedPeer {
             peer_name: "schema".parse().expect("valid node name"),
             channel: Channel::Main,
             is_trusted: false,
+            forwarding: Weak::new(),
         };
         let (commands, _) = unbounded_channel();
 

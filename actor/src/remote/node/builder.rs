@@ -14,6 +14,7 @@ use tokio::task::JoinHandle;
 
 use super::directory_actor::{Directory, DirectoryRegistry};
 use super::error::NodeError;
+use super::hosts;
 use super::listener::listen;
 use super::{Node, PeerEvent, PeerTable, Shared, TrustFn};
 use crate::config_error::ConfigError;
@@ -386,7 +387,10 @@ async fn start(
         ),
     };
 
-    let shared = Arc::new(Shared {
+    let authenticates_peers =
+        !builder.insecure || builder.credentials.is_some() || builder.secret.is_some();
+    let shared = Arc::new_cyclic(|shared| Shared {
+        forwarding: hosts::forwarding(shared, system, &identity, authenticates_peers),
         system: system.clone(),
         instance: Instance {
             generation: identity.generation,

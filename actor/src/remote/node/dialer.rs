@@ -28,7 +28,7 @@ const NO_RESPONSE_WARNING_INTERVAL: Duration = Duration::from_mins(10);
 /// A configured address and one endpoint that it resolved to.
 #[derive(Clone, PartialEq)]
 pub(super) struct DialTarget {
-    address: String,
+    pub(super) address: String,
     endpoint: String,
 }
 
@@ -147,7 +147,7 @@ impl Shared {
     }
 
     /// Resolves `address` to one or more endpoints to dial.
-    fn resolve<'a>(
+    pub(super) fn resolve<'a>(
         &'a self,
         address: &'a str,
     ) -> BoxFuture<'a, Result<Vec<DialTarget>, ConnectError>> {
@@ -173,7 +173,7 @@ impl Shared {
     }
 
     /// Dials the targets and waits until the session is established.
-    fn connect<'a>(
+    pub(super) fn connect<'a>(
         self: &'a Arc<Self>,
         targets: Vec<DialTarget>,
         expected: Option<&'a str>,

@@ -6,6 +6,7 @@ mod dialer;
 mod directory_actor;
 mod duplicate_names;
 mod error;
+mod hosts;
 mod indirect_ref;
 mod listener;
 #[cfg(feature = "testkit")]
@@ -28,6 +29,7 @@ use greenroom_machine::{NodeGeneration, NodeName};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::association::command::LinkCommand;
+use super::association::forwarding::Forwarding;
 use super::association::{Association, AssociationConfig};
 use super::connection::Channel;
 use super::connection::node_instance::Instance;
@@ -89,6 +91,7 @@ struct Shared {
     events: Topic<PeerEvent>,
     event_sender: UnboundedSender<PeerEvent>,
     peers: Mutex<PeerTable>,
+    forwarding: Arc<Forwarding>,
     warnings: Mutex<ConnectionWarnings>,
 }
 
@@ -323,6 +326,9 @@ impl Shared {
             Channel::Main => &peer.main,
             Channel::Control => &peer.control,
         };
+        if let Some(target) = target {
+            *link_handle.association.dialed_address.lock() = Some(target.address.clone());
+        }
         let _ = link_handle.association.send_command(connection);
 
         Ok(peer.clone())
@@ -385,6 +391,7 @@ impl Shared {
             peer_name: name.clone(),
             channel,
             is_trusted,
+            forwarding: Arc::downgrade(&self.forwarding),
         };
         let events = (channel == Channel::Main).then(|| self.event_sender.clone());
         let (link_handle, commands, reporter) = LinkHandle::new(self, config, events);
@@ -406,6 +413,8 @@ impl Shared {
     }
 
     async fn leave(&self) {
+        self.wait_for_relays().await;
+
         let (known_peers, listener_task) = {
             let mut peers = self.peers.lock();
             (peers.leave(), peers.listener_task.take())
@@ -420,6 +429,7 @@ impl Shared {
             peer.main.leave().await;
         });
         join_all(leaving).await;
+        self.forwarding.close();
     }
 }
 

@@ -220,10 +220,8 @@ fn register_sharded_refs<M: RemoteMessage>(router: &Arc<Router>, get_local: &Arc
         check_key(&key).ok()?;
 
         let router = weak_router.upgrade()?;
-        Some(AnyRef {
-            actor: Box::new(RoutedRef::for_key(&router, get_local.upgrade()?, key)),
-            narrowings: M::NARROWINGS,
-        })
+        let actor = RoutedRef::for_key(&router, get_local.upgrade()?, key);
+        Some(AnyRef::new(actor))
     });
 
     // If the registry is full, such references are relayed like any others.

@@ -8,6 +8,7 @@ use super::malicious_peer::{MaliciousPeer, dial_raw, send_handshake};
 use super::*;
 use crate::refs::Adapter;
 use crate::remote::ConnectError;
+use crate::remote::association::forwarding::introductions::Introductions;
 use crate::remote::association::inbound_asks::RemoteReply;
 use crate::remote::association::ref_counting::WireRef;
 use crate::remote::messages::remote_message::fingerprint;
@@ -128,10 +129,10 @@ async fn ref_with_overlong_path_is_rejected() {
         |length| WireRef::SenderHosted(export_id, "a".repeat(length), fingerprint::<Msg>());
     let association = &pair.peer.main.association;
     association
-        .decode_ref::<Msg>(wire_ref(4_097))
+        .decode_ref::<Msg>(&wire_ref(4_097), &Introductions::default())
         .expect_err("the path is too long");
     association
-        .decode_ref::<Msg>(wire_ref(4_096))
+        .decode_ref::<Msg>(&wire_ref(4_096), &Introductions::default())
         .expect("the path is within the limit");
 }
 
@@ -236,11 +237,10 @@ async fn imports_per_association_are_limited() {
     let type_fingerprint = fingerprint::<Msg>();
     let import = |number| {
         let export_id = ExportId { number, key: 1 };
-        association.decode_ref::<Msg>(WireRef::SenderHosted(
-            export_id,
-            "/user/it".to_owned(),
-            type_fingerprint,
-        ))
+        association.decode_ref::<Msg>(
+            &WireRef::SenderHosted(export_id, "/user/it".to_owned(), type_fingerprint),
+            &Introductions::default(),
+        )
     };
 
     let known: Result<Vec<_>, _> = (1..=100_000).map(import).collect();

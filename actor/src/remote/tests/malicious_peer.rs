@@ -5,6 +5,7 @@ use greenroom_machine::NodeGeneration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
+use crate::remote::association::forwarding::introductions::Introductions;
 use crate::remote::flow_control::{Credit, CreditGrant, CreditState, MAX_MESSAGE_SIZE};
 use crate::remote::messages::remote_message::fingerprint;
 use crate::remote::session::{Frame, Hello, NodeIdentity, ProtocolVersions};
@@ -287,7 +288,7 @@ async fn unlimited_credit_from_non_reading_peer_still_backpressures() {
         .peer
         .main
         .association
-        .decode_ref(wire_ref)
+        .decode_ref(&wire_ref, &Introductions::default())
         .expect("the reference decodes");
 
     let unlimited = CreditGrant {

@@ -3,6 +3,7 @@
 use super::*;
 use crate::StopReason;
 use crate::remote::association::codec_scope::CodecScope;
+use crate::remote::association::forwarding::introductions::Introductions;
 
 #[tokio::test(start_paused = true)]
 async fn ref_sent_back_to_its_node_becomes_local() {
@@ -42,7 +43,7 @@ async fn ref_sent_back_to_its_node_becomes_local() {
         pair.reverse_peer()
             .main
             .association
-            .decode_ref::<Msg>(wire_ref),
+            .decode_ref::<Msg>(&wire_ref, &Introductions::default()),
         Ok(remote)
     );
 }
@@ -77,7 +78,7 @@ async fn remote_termination_reaches_watchers_and_senders() {
         .peer
         .main
         .association
-        .decode_ref(wire_ref)
+        .decode_ref(&wire_ref, &Introductions::default())
         .expect("the actor is exported");
     assert!(matches!(late.terminated().await, StopReason::Stopped));
 }
@@ -105,7 +106,7 @@ async fn forged_export_id_resolves_to_a_dead_ref() {
         .reverse_peer()
         .main
         .association
-        .decode_ref::<Msg>(guessed);
+        .decode_ref::<Msg>(&guessed, &Introductions::default());
     let guessed = guessed.expect("a forged ID decodes to a stopped reference");
     assert_ne!(guessed, remote);
 
@@ -236,7 +237,7 @@ async fn reimported_ref_keeps_its_flow_control_state() {
     let reverse_association = &pair.reverse_peer().main.association;
     let export = || association.encode_ref(&local).expect("encoding succeeds");
     let mut remote_ref = reverse_association
-        .decode_ref::<Msg>(export())
+        .decode_ref::<Msg>(&export(), &Introductions::default())
         .expect("the actor is exported");
     for _ in 0..5 {
         // Send enough to grow the window.
@@ -250,7 +251,7 @@ async fn reimported_ref_keeps_its_flow_control_state() {
         drop(remote_ref);
         tokio::time::sleep(ms(10)).await;
         remote_ref = reverse_association
-            .decode_ref(next)
+            .decode_ref(&next, &Introductions::default())
             .expect("the actor is still exported");
     }
 

@@ -1,7 +1,7 @@
 //! Tests of message versioning between nodes of different releases.
 
 use std::marker::PhantomData;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use tokio::sync::mpsc::unbounded_channel;
 
@@ -257,6 +257,7 @@ fn detached_association(system: &System) -> Arc<Association> {
         peer_name: "other".parse().expect("valid node name"),
         channel: Channel::Main,
         is_trusted: false,
+        forwarding: Weak::new(),
     };
     Association::new(system.environment(), config, unbounded_channel().0)
 }

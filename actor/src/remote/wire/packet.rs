@@ -1,6 +1,7 @@
 //! [`Packet`]: the payload that a session carries between nodes.
 
 use std::num::NonZeroU64;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,6 +45,16 @@ pub(in crate::remote) enum Destination {
     Reply(u64),
 }
 
+impl Destination {
+    /// Returns the same value for all exports of one actor, whose packets are kept in order.
+    pub(in crate::remote) const fn lane(self) -> Self {
+        match self {
+            Self::Actor(ExportId { number, .. }) => Self::Actor(ExportId { number, key: 0 }),
+            Self::Reply(_) => self,
+        }
+    }
+}
+
 /// The ID under which a node exports an actor to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(in crate::remote) struct ExportId {
@@ -62,6 +73,15 @@ impl ExportId {
         number: u64::MAX,
         key: 0,
     };
+
+    /// Returns the IDs of all exports of the actor `number`.
+    pub(in crate::remote) const fn all_with(number: u64) -> RangeInclusive<Self> {
+        let last = Self {
+            number,
+            key: u64::MAX,
+        };
+        Self { number, key: 0 }..=last
+    }
 }
 
 /// An entry in the list that precedes an encoded message: one of its replies or actor references,
@@ -80,6 +100,8 @@ pub(in crate::remote) enum Descriptor {
     /// The microseconds left until the deadline that the handler of an ask inherits. If present, it
     /// precedes all replies and references.
     Deadline(u64),
+    /// The hosts and grants of the references follow the list. If present, it is the last entry.
+    Introductions,
 }
 
 /// The operation that a packet requests from its receiver.
@@ -112,6 +134,15 @@ pub(in crate::remote) enum Header {
     /// the affected reply IDs and actor references, so that the peer can fail those asks and undo
     /// its reference counting.
     DecodeFailed,
+    /// Requests an export with this ID, for an actor whose grant is in the body.
+    Claim(ExportId),
+    /// Confirms a claim. A refusal is a `Terminated` packet.
+    Claimed(ExportId),
+    /// Requests a reply with this ID once the earlier messages for this export are in the actor's
+    /// mailbox.
+    Flush(ExportId, u64),
+    /// Lets the messages for this claimed export into the mailbox.
+    Open(ExportId),
 }
 
 /// The way in which a remote actor is stopped.
@@ -201,9 +232,12 @@ impl Packet {
     /// Returns the packet's destination, if any. Packets to one destination are kept in order.
     pub(in crate::remote) const fn destination(&self) -> Option<Destination> {
         match self.header {
-            Header::Messages { to, .. } | Header::Release(to, _) | Header::Stop(to, _) => {
-                Some(Destination::Actor(to))
-            }
+            Header::Messages { to, .. }
+            | Header::Release(to, _)
+            | Header::Stop(to, _)
+            | Header::Claim(to)
+            | Header::Flush(to, _)
+            | Header::Open(to) => Some(Destination::Actor(to)),
             Header::Reply(reply_id) => Some(Destination::Reply(reply_id)),
             _ => None,
         }

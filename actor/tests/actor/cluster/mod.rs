@@ -3,6 +3,7 @@
 mod connect;
 mod deadlines;
 mod faults;
+mod forwarding;
 mod random_faults;
 mod stream_faults;
 mod streams;
