@@ -4,6 +4,7 @@ mod connect;
 mod deadlines;
 mod faults;
 mod forwarding;
+mod placement;
 mod random_faults;
 mod stream_faults;
 mod streams;
