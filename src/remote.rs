@@ -38,7 +38,7 @@
 pub use greenroom_actor::remote::{
     ActorSpec, ConnectError, IdentityError, Node, NodeBuilder, NodeError, Peer, PeerEvent,
     PeerState, ReconnectingRef, RemoteLookupError, RemoteMessage, RemoteSpawnError, RemoteStream,
-    ResolveError, ShareError, StreamError, TlsIdentity, Versions,
+    ResolveError, ShareError, StateTransfer, StreamError, TlsIdentity, Versions,
 };
 #[doc(hidden)] // For generated code.
 pub use greenroom_actor::remote::{Checked, Narrowing, RemoteValue, narrow_any, serde};

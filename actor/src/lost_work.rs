@@ -20,7 +20,8 @@ pub struct LostWork {
     pub failed_messages: u64,
     /// The number of tasks that were cancelled before they had returned their result.
     pub cancelled_tasks: u64,
-    /// The hooks, `"stopping"` or `"stopped"`, that failed, timed out or were skipped.
+    /// The hooks, `"stopping"` or `"stopped"`, that failed, timed out or were skipped. `"handoff"`
+    /// stands for the state of a sharded actor that did not reach its next node.
     pub failed_hooks: Vec<&'static str>,
 }
 

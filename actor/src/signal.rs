@@ -34,6 +34,9 @@ pub enum StopReason {
     /// The actor stopped itself with [`stop_with`](crate::Context::stop_with), for this reason.
     // A `String` would enlarge every reason, and be copied for each watcher.
     FinishedWith(Arc<String>),
+    /// The instance stops because its shard is moving, and its state goes to the next one. Only the
+    /// stop hooks of a sharded actor with a `#[handoff]` hook receive this reason.
+    Moved,
 }
 
 impl StopReason {
@@ -47,7 +50,8 @@ impl StopReason {
             | Self::FinishedWith(_)
             | Self::Killed
             | Self::Abandoned
-            | Self::NodeLost => None,
+            | Self::NodeLost
+            | Self::Moved => None,
         }
     }
 }
@@ -62,6 +66,7 @@ impl fmt::Display for StopReason {
             Self::Failed(failure) => write!(f, "failed: {failure:#}"),
             Self::Abandoned => f.write_str("abandoned: its handler does not yield"),
             Self::NodeLost => f.write_str("its node was lost"),
+            Self::Moved => f.write_str("moved with its shard"),
         }
     }
 }
@@ -108,5 +113,18 @@ pub enum Signal {
         path: ActorPath,
         /// The reason the actor terminated.
         reason: StopReason,
+    },
+    /// A watched sharded actor with a `#[handoff]` hook has lost its state: its node crashed, its
+    /// state did not survive a move, or its instance failed or was killed. The reference and the
+    /// watch stay valid, and the next message reaches a new instance.
+    ///
+    /// After a crash, nobody knows which actors had a state, so the watchers of all its shards are
+    /// told. The signal is not ordered with the messages of the new instance.
+    #[non_exhaustive]
+    StateLost {
+        /// The ID of the watched reference.
+        id: ActorId,
+        /// The actor's path.
+        path: ActorPath,
     },
 }

@@ -91,6 +91,10 @@ mod task;
 /// that implement the corresponding hooks of `Actor`. Such a method can have any name, need not be
 /// async, and can omit the arguments that it does not use.
 ///
+/// `#[handoff]` and `#[takeover]` together implement `Actor::state_transfer`, with which a sharded
+/// actor takes its state along. Their forms are `fn(&mut self) -> State` and
+/// `fn(&mut self, state: State)`.
+///
 // This crate cannot run doctests, so the example is in a file that `tests/guides` also includes.
 #[doc = include_str!("actor_example.md")]
 ///

@@ -209,18 +209,23 @@ pub(crate) enum HookKind {
     Stopping,
     Stopped,
     Supervision,
+    Handoff,
+    Takeover,
 }
 
 impl HookKind {
-    pub(crate) const ALL: [Self; 5] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::Started,
         Self::Signal,
         Self::Stopping,
         Self::Stopped,
         Self::Supervision,
+        Self::Handoff,
+        Self::Takeover,
     ];
 
-    /// Returns the name of the hook's attribute, which is also the name of its `Actor` method.
+    /// Returns the name of the hook's attribute. Unless the hook [moves state](Self::moves_state),
+    /// that is also the name of its `Actor` method.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Started => "started",
@@ -228,7 +233,14 @@ impl HookKind {
             Self::Stopping => "stopping",
             Self::Stopped => "stopped",
             Self::Supervision => "supervision",
+            Self::Handoff => "handoff",
+            Self::Takeover => "takeover",
         }
+    }
+
+    /// Returns whether this is one of the two hooks that make up `Actor::state_transfer`.
+    pub(crate) fn moves_state(self) -> bool {
+        matches!(self, Self::Handoff | Self::Takeover)
     }
 
     /// Returns the name of the event type that the runtime passes to the hook, if any.
@@ -236,7 +248,7 @@ impl HookKind {
         match self {
             Self::Signal => Some("Signal"),
             Self::Stopping | Self::Stopped => Some("StopReason"),
-            Self::Started | Self::Supervision => None,
+            Self::Started | Self::Supervision | Self::Handoff | Self::Takeover => None,
         }
     }
 }

@@ -11,6 +11,8 @@ use std::pin::Pin;
 use std::task::{self, Poll};
 
 use super::context::Context;
+#[cfg(feature = "remote")]
+use super::state_transfer::StateTransfer;
 use crate::failure::ActorResult;
 use crate::signal::{Signal, StopReason};
 use crate::supervision::Strategy;
@@ -176,6 +178,40 @@ pub trait Actor: Sized + Send + 'static {
     #[must_use]
     fn supervision() -> Strategy {
         Strategy::default()
+    }
+
+    /// Returns the hooks with which a sharded actor takes its state along when its shard moves.
+    /// `#[actor]` implements this from the methods with `#[handoff]` and `#[takeover]`. Default:
+    /// `None`, so the actor starts afresh on its new node.
+    ///
+    /// The first hook runs after [`stopped`](Self::stopped), whose reason is then
+    /// [`Moved`](StopReason::Moved). The second one runs on a new instance, before
+    /// [`started`](Self::started). If the state is lost instead, the actor's watchers get
+    /// [`Signal::StateLost`]. The guide is `docs/protocols/sharding.md` in the repository.
+    ///
+    /// ```
+    /// use greenroom::prelude::*;
+    /// use greenroom::remote::StateTransfer;
+    ///
+    /// struct Counter(u64);
+    ///
+    /// impl Actor for Counter {
+    ///     type Msg = u64;
+    ///
+    ///     async fn handle(&mut self, n: u64, _: &mut Context<Self>) -> ActorResult {
+    ///         self.0 += n;
+    ///         Ok(())
+    ///     }
+    ///
+    ///     fn state_transfer() -> Option<StateTransfer<Self>> {
+    ///         Some(StateTransfer::new(|old: &mut Self| old.0, |new, count| new.0 = count))
+    ///     }
+    /// }
+    /// ```
+    #[cfg(feature = "remote")]
+    #[must_use]
+    fn state_transfer() -> Option<StateTransfer<Self>> {
+        None
     }
 
     /// Returns the name of `message` for logs and dead letters. Default: the name of the message

@@ -200,7 +200,8 @@ impl<A: Actor> Context<A> {
         passivation: Passivation,
         cx: &mut task::Context<'_>,
     ) -> Poll<()> {
-        if self.stash_len() > 0 {
+        // The stash moves with the shard, like the queued messages.
+        if self.stash_len() > 0 && passivation != Passivation::Move {
             return Poll::Pending;
         }
 
@@ -442,6 +443,9 @@ impl<A: Actor> Context<A> {
     /// - If it restarts together with siblings, also the descendants of those siblings, and the
     ///   siblings in that group that are temporary.
     ///
+    /// If `other` is a sharded actor that takes its state along, this actor also receives
+    /// [`Signal::StateLost`] each time that state is lost.
+    ///
     /// A parent receives [`Signal::ChildStopped`] without watching its children.
     #[doc(alias = "monitor", alias = "DeathWatch")]
     pub fn watch<M: Send + 'static>(&mut self, other: &ActorRef<M>) {
@@ -504,6 +508,26 @@ impl<A: Actor> Context<A> {
             id: self.watcher_id(),
             callback: Box::new(callback),
         });
+
+        #[cfg(feature = "remote")]
+        if target.is_sharded() {
+            self.watch_state(&**target);
+        }
+    }
+
+    #[cfg(feature = "remote")]
+    fn watch_state(&self, target: &dyn AnyActor) {
+        let cell = Arc::downgrade(&self.cell);
+        let notify = move |signal| {
+            if let Some(cell) = cell.upgrade() {
+                cell.push_signal(QueuedSignal {
+                    payload: SignalPayload::Lifecycle(Box::new(signal)),
+                    superseded: None,
+                });
+            }
+        };
+
+        target.watch_state(self.watcher_id(), Arc::new(notify));
     }
 
     /// Creates a message adapter: a reference that accepts messages of type `N`, converts them with

@@ -10,6 +10,8 @@ mod context;
 mod idle_timeout;
 mod schedule;
 mod stash;
+#[cfg(feature = "remote")]
+mod state_transfer;
 mod streams;
 mod tasks;
 mod timers;
@@ -22,6 +24,8 @@ pub use context::{AdapterError, Context};
 pub(crate) use context::{Passivation, SelfStop};
 pub use schedule::TimerError;
 pub use stash::StashFull;
+#[cfg(feature = "remote")]
+pub use state_transfer::StateTransfer;
 pub use streams::StreamEvent;
 pub(crate) use tasks::Tasks;
 pub use tasks::TooManyTasks;

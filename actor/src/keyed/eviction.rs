@@ -202,5 +202,6 @@ pub(super) fn is_unused(actor: &Arc<dyn AnyCell>, own_refs: usize) -> bool {
     Arc::strong_count(actor) == expected_refs
         && !actor.header().is_watched()
         && actor.len_and_capacity().0 == 0
+        && !actor.header().has_flag(flag::ACTIVATE)
         && actor.header().stats.state() == ActorState::Passivated
 }

@@ -50,6 +50,10 @@ pub(crate) trait AnyActor: Send + Sync {
         false
     }
 
+    /// Calls `notify` whenever this sharded actor has lost its state, until `watcher` unwatches it.
+    #[cfg(feature = "remote")]
+    fn watch_state(&self, _watcher: WatcherId, _notify: StateLostFn) {}
+
     /// Returns where the messages go, if a peer has sent this reference. The type of that is in a
     /// higher layer.
     #[cfg(feature = "remote")]
@@ -420,6 +424,10 @@ impl WatcherId {
         }
     }
 }
+
+/// A callback that passes a [`Signal::StateLost`](crate::Signal::StateLost) to a watcher.
+#[cfg(feature = "remote")]
+pub(crate) type StateLostFn = Arc<dyn Fn(crate::signal::Signal) + Send + Sync>;
 
 /// A callback that runs when the watched actor terminates.
 pub(crate) struct Watcher {

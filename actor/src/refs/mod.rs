@@ -30,6 +30,8 @@ pub(crate) use adapter::Adapter;
 pub use ask::Ask;
 pub use call_target::Target;
 #[cfg(feature = "remote")]
+pub(crate) use delivery_traits::StateLostFn;
+#[cfg(feature = "remote")]
 pub(crate) use delivery_traits::map_envelope;
 pub(crate) use delivery_traits::{
     AnyActor, Branch, DeadRef, Deliver, Forwarder, Route, Router, Undelivered, Watcher, WatcherId,

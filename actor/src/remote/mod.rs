@@ -21,6 +21,7 @@ mod stream;
 mod transport;
 mod wire;
 
+pub use crate::behavior::StateTransfer;
 pub use link::peer_state::PeerState;
 pub use messages::lookup::RemoteLookupError;
 pub use messages::remote_message::RemoteMessage;

@@ -59,6 +59,8 @@ pub(super) trait ErasedActor: Send {
 
     fn has_instance(&self) -> bool;
 
+    fn instance(&mut self) -> Option<&mut dyn Any>;
+
     /// Stores the output of an async constructor.
     fn set_instance(&mut self, instance: Box<dyn Any + Send>);
 
@@ -92,6 +94,9 @@ pub(super) trait ErasedActor: Send {
 
     /// Records the messages in the batch and the stash as dead letters.
     fn dead_letter_dequeued(&mut self);
+
+    /// Removes the `VecDeque` of the envelopes in the batch, all of which must count as dequeued.
+    fn take_batch(&mut self) -> Box<dyn Any + Send>;
 
     /// Returns the instance's background tasks, if it has ever had any.
     fn tasks(&mut self) -> Option<&mut Tasks>;
@@ -156,6 +161,10 @@ impl<A: Actor> ErasedActor for TypedState<A> {
         self.instance.is_some()
     }
 
+    fn instance(&mut self) -> Option<&mut dyn Any> {
+        Some(self.instance.as_mut()?)
+    }
+
     fn set_instance(&mut self, instance: Box<dyn Any + Send>) {
         self.instance = instance.downcast().ok().map(|instance| *instance);
     }
@@ -211,6 +220,10 @@ impl<A: Actor> ErasedActor for TypedState<A> {
 
         let stash = ctx.take_stash();
         ctx.cell.dead_letter_dequeued(stash);
+    }
+
+    fn take_batch(&mut self) -> Box<dyn Any + Send> {
+        Box::new(self.ctx.batch.take_all())
     }
 
     fn tasks(&mut self) -> Option<&mut Tasks> {

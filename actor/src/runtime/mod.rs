@@ -9,6 +9,7 @@ mod factory;
 mod internal_actors;
 mod interrupt;
 mod message_loop;
+mod moves;
 mod pool_worker;
 #[cfg(test)]
 mod size_tests;

@@ -94,7 +94,7 @@ impl Lifecycle<'_> {
         self.core.cell.header().set_flags(flag::STOPPING_CHILDREN);
         stop_timer::pause(&self.core.cell);
 
-        let reason = self.requested_stop_reason();
+        let reason = self.reason_for_hooks(&self.requested_stop_reason());
         self.run_stop_hook(StopHook::Stopping, reason).await?;
         if self.actor.self_stop() == Some(SelfStop::Immediate) {
             return Err(Exit::Finished);
@@ -126,7 +126,8 @@ impl Lifecycle<'_> {
         let has_hooks = header.hooks.has_stopping || header.hooks.has_stopped;
         // Even without children at the moment, since other threads can add some to the root.
         let is_supervisor = header.with_children(|_| ()).is_some();
-        if has_hooks || is_supervisor || self.actor.has_extras() {
+        let has_state_to_move = header.has_flag(flag::STOP_TO_MOVE) && self.actor.has_instance();
+        if has_hooks || is_supervisor || has_state_to_move || self.actor.has_extras() {
             return false;
         }
 
@@ -139,6 +140,7 @@ impl Lifecycle<'_> {
     /// Runs the instance's hooks, cancels its tasks and timers, stops its children, and drops it.
     /// Returns whether the supervisor had asked this instance to halt.
     pub(super) async fn stop_instance(&mut self, reason: &StopReason, hooks: StopHooks) -> bool {
+        let reason = &self.reason_for_hooks(reason);
         cancel_grace_timer(&*self.core.cell);
         let instance_flags =
             flag::HALT | flag::FORCE_HALT | flag::PASSIVATION | flag::STOPPING_CHILDREN;
@@ -159,8 +161,9 @@ impl Lifecycle<'_> {
             stop_children(&*self.core.cell).await;
         }
 
-        self.run_last_hook(StopHook::Stopped, reason, hooks).await;
+        let hooks = self.run_last_hook(StopHook::Stopped, reason, hooks).await;
         self.actor.clear_instance_state();
+        self.leave_state(reason, hooks);
         self.actor.unstash_all();
         self.drop_instance();
 

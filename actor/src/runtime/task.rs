@@ -24,7 +24,7 @@ use super::factory::{Construction, Factory, Instance};
 use super::interrupt::{HookKind, Interrupt, interruptible};
 use super::message_loop::{CurrentMessage, Exit};
 use super::stop::StopHooks;
-use crate::behavior::{Actor, Context, SelfStop, Tasks};
+use crate::behavior::{Actor, Context, Passivation, SelfStop, Tasks};
 use crate::dead_letters::DeadLetterReason;
 use crate::failure::{Failure, catch_panic, suppress_panic};
 use crate::lost_work::Loss;
@@ -220,6 +220,8 @@ impl TaskCore {
         // The new instance fulfills every request to restart so far.
         header.clear_flags(flag::RESTART);
         header.stats.set_state(ActorState::Starting);
+        // Cleared after the state is set, so that the actor never looks unused in between.
+        header.clear_flags(flag::ACTIVATE);
         self.current.hook = HookKind::Start;
 
         // The watchdog reports only a start that nobody waits for. The spawner, or the sender of
@@ -266,6 +268,10 @@ impl<'a> Lifecycle<'a> {
             return Poll::Ready(Err(Exit::Halted { forced: false }));
         }
 
+        if header.has_flag(flag::ACTIVATE) && !header.has_flag(flag::STOP) {
+            return Poll::Ready(Ok(()));
+        }
+
         let has_work = self.actor.batch_len() > 0 || ready!(self.actor.poll_has_work(cx));
         Poll::Ready(if has_work { Ok(()) } else { Err(Exit::Stopped) })
     }
@@ -290,6 +296,7 @@ impl<'a> Lifecycle<'a> {
                 }
             }
 
+            self.restore_state();
             let hook = self.actor.started().ok_or(Interrupt::Killed)?;
             interruptible(self.core, hook).await
         };
@@ -458,11 +465,20 @@ impl<'a> Lifecycle<'a> {
 
     /// Stops the instance and leaves the actor passivated.
     async fn passivate(&mut self) -> AfterExit {
+        let is_move = self.actor.self_stop() == Some(SelfStop::Passivate(Passivation::Move));
+        let reason = if is_move && self.core.cell.header().state_mover().is_some() {
+            StopReason::Moved
+        } else {
+            StopReason::Finished
+        };
+
         self.core.cell.header().set_flags(flag::PASSIVATING);
-        let is_halted = self
-            .stop_instance(&StopReason::Finished, StopHooks::Run)
-            .await;
+        let is_halted = self.stop_instance(&reason, StopHooks::Run).await;
         self.core.cell.header().clear_flags(flag::PASSIVATING);
+
+        if is_move {
+            self.return_stash();
+        }
 
         if is_halted {
             return self.join_group_restart_passivated().await;

@@ -48,7 +48,9 @@ impl<M: Send + 'static> Actor for ProbeActor<M> {
     async fn signal(&mut self, signal: Signal, _ctx: &mut Context<Self>) -> ActorResult {
         match signal {
             Signal::Terminated(terminated) => self.record(ProbeEvent::Terminated(terminated)),
-            Signal::ChildRestarted { .. } | Signal::ChildStopped { .. } => Ok(()),
+            Signal::ChildRestarted { .. }
+            | Signal::ChildStopped { .. }
+            | Signal::StateLost { .. } => Ok(()),
         }
     }
 }

@@ -2,8 +2,8 @@
 //! children and watchers.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Weak};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use super::children::Children;
 use super::command::{ChildEvent, Command};
 use super::handler_timer::HandlerTimer;
 use super::insiders::AwaitedAncestor;
+use super::mover::Mover;
 use super::stats::{ActorState, ActorStats};
 use super::stop_timer::StopTimer;
 use super::usage::Usage;
@@ -85,6 +86,10 @@ pub(crate) mod flag {
     pub(crate) const PASSIVATING: u32 = 1 << 24;
     /// The actor was told to restart: stop the current instance at its next await point.
     pub(crate) const RESTART: u32 = 1 << 25;
+    /// Create an instance without waiting for a message, because a moved state waits for one.
+    pub(crate) const ACTIVATE: u32 = 1 << 26;
+    /// The `STOP` is for a move, in case a signal has activated the actor just before it.
+    pub(crate) const STOP_TO_MOVE: u32 = 1 << 27;
 
     /// Any request to passivate.
     pub(crate) const PASSIVATION: u32 = PASSIVATE | EVICT | MOVE;
@@ -159,6 +164,8 @@ pub(crate) struct Links {
     pub(crate) watchers: Mutex<Watchers>,
     pub(crate) wait_targets: Mutex<WaitTargets>,
     pub(super) usage: OnceBox<Usage>,
+    /// Set if the actor's children are sharded.
+    pub(super) mover: OnceBox<Weak<dyn Mover>>,
     start_claims: OnceBox<StartClaims>,
     settings: Option<Box<ActorSettings>>,
 }

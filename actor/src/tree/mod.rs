@@ -11,6 +11,7 @@ mod group_restart;
 mod handler_timer;
 mod insiders;
 pub(crate) mod message_spans;
+mod mover;
 mod settle;
 mod stats;
 pub(crate) mod stop_timer;
@@ -30,6 +31,8 @@ pub(crate) use command::{ChildEventKind, Command, ControlEvent, wait_for_command
 pub(crate) use group_restart::group_restart_terminates;
 pub(crate) use handler_timer::HandlerTimer;
 pub(crate) use insiders::{awaits_ancestor, is_insider};
+#[cfg(feature = "remote")]
+pub(crate) use mover::Mover;
 pub(crate) use settle::awaits_descendants;
 pub use stats::ActorState;
 pub(crate) use stats::Sampler;

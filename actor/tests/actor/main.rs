@@ -17,6 +17,7 @@ mod keyed;
 mod lifecycle;
 mod log_lines;
 mod macros;
+mod moves;
 mod pools;
 mod random_ops;
 mod soak;

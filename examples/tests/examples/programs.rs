@@ -61,6 +61,7 @@ const RUNS: &[(&str, &str)] = &[
         "node-4 resumed and rejoined with a new generation",
     ),
     ("leader_failover", "no acknowledged increment was lost"),
+    ("rolling_restart", "and their guests heard all"),
     ("paxos", "one value was chosen in each register"),
     ("byzantine", "every balance was correct"),
     ("accounts", "all transfers delivered"),

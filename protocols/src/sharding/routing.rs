@@ -97,6 +97,7 @@ impl RoutingTable {
             shard_of,
             buffer_size: self.config.values().buffer_size.max(1),
             handoff_timeout: self.config.values().handoff_timeout,
+            lease_duration: self.config.values().lease_duration,
         };
 
         let (actors, router) = route_keyed_actors(&self.node, actors, config).await?;

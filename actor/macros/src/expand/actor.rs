@@ -54,7 +54,12 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
 
     // The runtime recognizes a default hook by the type of its future, so only those that the
     // block defines are generated.
-    let hooks = actor.hooks.iter().map(|hook| expand_hook(actor, hook));
+    let hooks = actor
+        .hooks
+        .iter()
+        .filter(|hook| !hook.kind.moves_state())
+        .map(|hook| expand_hook(actor, hook));
+    let state_transfer = state_transfer(actor);
 
     quote_spanned! {actor.span()=>
         #[automatically_derived]
@@ -65,6 +70,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
             #describe
             #is_traced
             #(#hooks)*
+            #state_transfer
         }
     }
 }
@@ -206,6 +212,39 @@ pub(super) fn describe_arms(actor: &Actor) -> TokenStream {
     let phantom = phantom::arm(actor);
 
     quote!(#(#own)* #(#accepted)* #phantom)
+}
+
+/// Generates `Actor::state_transfer`, once for each pair of hooks that `cfg` can select.
+fn state_transfer(actor: &Actor) -> TokenStream {
+    let of_kind = |kind| actor.hooks.iter().filter(move |hook| hook.kind == kind);
+    let owner = not_send::owner(actor);
+    let instance = match actor.config.wrapper_name {
+        Some(_) => quote_spanned!(actor.span()=> instance.0.get_mut()),
+        None => quote_spanned!(actor.span()=> instance),
+    };
+
+    let mut generated = TokenStream::new();
+    for handoff in of_kind(HookKind::Handoff) {
+        for takeover in of_kind(HookKind::Takeover) {
+            let cfgs = handoff.cfgs.iter().chain(&takeover.cfgs);
+            let handoff = &handoff.method;
+            let takeover = &takeover.method;
+
+            generated.extend(quote_spanned! {actor.span()=>
+                #(#cfgs)*
+                fn state_transfer()
+                    -> ::core::option::Option<::greenroom::remote::StateTransfer<Self>>
+                {
+                    ::core::option::Option::Some(::greenroom::remote::StateTransfer::<Self>::new(
+                        |instance| #owner::#handoff(#instance),
+                        |instance, state| #owner::#takeover(#instance, state),
+                    ))
+                }
+            });
+        }
+    }
+
+    generated
 }
 
 fn expand_hook(actor: &Actor, hook: &Hook) -> TokenStream {

@@ -1,4 +1,4 @@
-//! Parses `#[started]`, `#[signal]`, `#[stopping]`, `#[stopped]` and `#[supervision]` methods.
+//! Parses the methods that are marked as hooks, such as `#[started]`.
 
 use syn::spanned::Spanned;
 use syn::{ImplItemFn, ReturnType, Type};
@@ -14,6 +14,9 @@ pub(super) fn parse(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) ->
 
     let inputs = if kind == HookKind::Supervision {
         check_supervision_signature(method, &mut method_errors);
+        Vec::new()
+    } else if kind.moves_state() {
+        check_state_signature(method, kind, &mut method_errors);
         Vec::new()
     } else {
         signature::check_receiver(&method.sig, &mut method_errors);
@@ -61,6 +64,47 @@ fn check_supervision_signature(method: &ImplItemFn, errors: &mut Errors) {
     }
 }
 
+/// Checks the signature of a `#[handoff]` or `#[takeover]` method.
+fn check_state_signature(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) {
+    let signature = &method.sig;
+    signature::check_receiver(signature, errors);
+
+    let has_output =
+        matches!(&signature.output, ReturnType::Type(_, output) if !types::is_unit(output));
+    let input_count = signature::typed_inputs(signature).count();
+    let (is_valid, form) = match kind {
+        HookKind::Handoff => (input_count == 0 && has_output, "(&mut self) -> State"),
+        _ => (input_count == 1 && !has_output, "(&mut self, state: State)"),
+    };
+
+    if !is_valid || signature.asyncness.is_some() {
+        let text = format!(
+            "a `#[{}]` method must have the form `fn {}{form}`: do other work in `#[stopping]` \
+             or `#[started]`",
+            kind.name(),
+            signature.ident
+        );
+        errors.push_spanned(signature, text);
+    }
+}
+
+/// Reports a `#[handoff]` without a `#[takeover]`, or the reverse. `marked` has all hooks of the
+/// block, including the invalid ones.
+pub(super) fn check_state_pair(hooks: &[Hook], marked: &[HookKind], errors: &mut Errors) {
+    for hook in hooks {
+        let text = match hook.kind {
+            HookKind::Handoff if !marked.contains(&HookKind::Takeover) => {
+                "nothing receives this hook's state: add a `#[takeover]` method that takes it"
+            }
+            HookKind::Takeover if !marked.contains(&HookKind::Handoff) => {
+                "nothing provides this hook's state: add a `#[handoff]` method that returns it"
+            }
+            _ => continue,
+        };
+        errors.push_spanned(&hook.method, text);
+    }
+}
+
 fn inputs(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) -> Vec<HookInput> {
     let mut inputs = Vec::new();
     for input in signature::typed_inputs(&method.sig) {
@@ -101,7 +145,7 @@ fn is_fallible(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) -> bool
         return false;
     };
 
-    if kind == HookKind::Supervision || types::is_unit(output) {
+    if kind == HookKind::Supervision || kind.moves_state() || types::is_unit(output) {
         return false;
     }
 

@@ -76,6 +76,7 @@ pub(crate) fn actor(
 ) -> Option<Actor> {
     let mut messages = Vec::new();
     let mut hooks = Vec::new();
+    let mut marked_hooks = Vec::new();
     let mut access = StateAccess::Moved;
 
     for item in &mut block.items {
@@ -103,6 +104,7 @@ pub(crate) fn actor(
                 messages.extend(message::parse(method, options, &block.self_ty, errors));
             }
             (Some(Role::Hook(kind)), ImplItem::Fn(method)) => {
+                marked_hooks.push(kind);
                 hooks.extend(hook::parse(method, kind, errors));
             }
             (None, ImplItem::Fn(method)) => check_missing_hook_attribute(method, errors),
@@ -117,6 +119,7 @@ pub(crate) fn actor(
         for message in &messages {
             message::check_actor_call(message, errors);
         }
+        hook::check_state_pair(&hooks, &marked_hooks, errors);
     }
 
     duplicates::remove_messages(&mut messages, errors);
@@ -222,6 +225,7 @@ fn check_missing_hook_attribute(method: &ImplItemFn, errors: &mut Errors) {
 
     let is_hook = match kind {
         HookKind::Supervision => method.sig.inputs.is_empty(),
+        HookKind::Handoff | HookKind::Takeover => false,
         _ => typed_inputs(&method.sig).any(|input| types::is_context(&input.ty)),
     };
 

@@ -131,7 +131,7 @@ pub(in crate::remote) enum WireStopReason {
 impl From<StopReason> for WireStopReason {
     fn from(reason: StopReason) -> Self {
         match reason {
-            StopReason::Stopped => Self::Stopped,
+            StopReason::Stopped | StopReason::Moved => Self::Stopped,
             StopReason::Finished => Self::Finished,
             StopReason::FinishedWith(reason) => Self::FinishedWith(truncated(&reason)),
             StopReason::Killed => Self::Killed,

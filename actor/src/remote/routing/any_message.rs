@@ -39,6 +39,8 @@ pub(super) struct MessageType {
     pub(super) lookup: for<'a> fn(&'a Peer, &'a str) -> Lookup<'a>,
     /// Takes the messages that an actor has not started back out of its mailbox.
     pub(super) recall: fn(Arc<dyn AnyCell>) -> VecDeque<Envelope<AnyMessage>>,
+    /// Converts a `VecDeque` of typed envelopes.
+    pub(super) erase_all: fn(Box<dyn Any + Send>) -> VecDeque<Envelope<AnyMessage>>,
     pub(super) dead_letter: fn(&Environment, &dyn Fn() -> ActorPath, DeadLetterReason, AnyMessage),
 }
 
@@ -59,6 +61,12 @@ impl MessageType {
                 actor
                     .map(|actor| actor.inner().recall())
                     .unwrap_or_default()
+                    .into_iter()
+                    .map(|envelope| map_envelope(envelope, erase))
+                    .collect()
+            },
+            erase_all: |envelopes| {
+                restore::<VecDeque<Envelope<M>>>(envelopes)
                     .into_iter()
                     .map(|envelope| map_envelope(envelope, erase))
                     .collect()

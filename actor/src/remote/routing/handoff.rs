@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep};
 use super::host::Host;
 use super::router::Router;
 use crate::keyed::unescape_key;
+use crate::signal::StopReason;
 use crate::tree::{ActorState, AnyCell, flag};
 
 /// The longest first pause of a shard. Each further one can be twice as long as the previous one,
@@ -67,6 +68,11 @@ impl Resident {
         len > 0
     }
 
+    /// Returns whether the actor is handling a message, or is about to. A stash does not count.
+    fn is_busy(&self) -> bool {
+        self.cell.load() > 0 && (self.cell.header().stats.is_active() || self.has_messages())
+    }
+
     /// Takes the next step to stop an actor that gets no messages.
     fn stop(&mut self, handoff_timeout: Duration, now: Instant) {
         let header = self.cell.header();
@@ -75,8 +81,9 @@ impl Resident {
         let limit = if header.stats.is_active() || self.has_messages() {
             handoff_timeout
         } else {
-            // Without a message to handle, it waits for results, its stash or its stop hooks.
-            header.stop_grace() + (self.active_at.max(since) - since)
+            // Without a message to handle, it waits for its tasks or its stop hooks.
+            let after_last_handler = header.stop_grace() + (self.active_at.max(since) - since);
+            after_last_handler.max(handoff_timeout)
         };
 
         if header.stats.is_active() {
@@ -101,6 +108,9 @@ impl Resident {
             );
             Arc::clone(cell).kill();
         } else if is_passivated && !self.has_messages() {
+            if !header.has_flag(flag::STOP) {
+                header.set_flags(flag::STOP_TO_MOVE);
+            }
             Arc::clone(cell).stop();
         } else if header.set_flags(flag::MOVE) == 0 {
             // A new instance does not inherit the request.
@@ -171,15 +181,14 @@ impl Handoff {
 
     /// Stops the actors of the paused shard, or ends the pause.
     fn stop_residents(&mut self, handoff_timeout: Duration, now: Instant) {
-        let is_busy = |resident: &Resident| resident.cell.load() > 0;
         // The idle actors keep their state unless this pause is likely to succeed.
-        let is_quiet = !self.residents.values().any(is_busy);
+        let is_quiet = !self.residents.values().any(Resident::is_busy);
 
         if self.paused_until.is_some_and(|until| until <= now) {
             self.blocked = self
                 .residents
                 .iter()
-                .filter(|(_, resident)| is_busy(resident) || resident.stopping_since.is_some())
+                .filter(|(_, resident)| resident.is_busy() || resident.stopping_since.is_some())
                 .map(|(key, _)| key)
                 .chain(&self.slow)
                 .cloned()
@@ -196,18 +205,23 @@ impl Handoff {
 impl Host {
     /// Advances the handoff. Returns `true` once the shard has no actors and can be released.
     fn advance_handoff(&mut self, router: &Router) -> bool {
-        let Some(mut handoff) = self
-            .handoff
-            .take_if(|handoff| handoff.listing == Listing::Done)
-        else {
+        // States that are still on their way here must move on with the shard.
+        let is_ready =
+            |handoff: &mut Box<Handoff>| handoff.listing == Listing::Done && !self.awaits_states;
+        let Some(mut handoff) = self.handoff.take_if(is_ready) else {
             return false;
         };
 
         let timeout = router.config.handoff_timeout;
         let now = Instant::now();
-        handoff
-            .residents
-            .retain(|_, resident| resident.cell.header().stop_reason().is_none());
+        handoff.residents.retain(|key, resident| {
+            let reason = resident.cell.header().stop_reason();
+            // Any other actor has reported its loss itself.
+            if matches!(reason, Some(StopReason::Abandoned)) {
+                router.lose_state(key);
+            }
+            reason.is_none()
+        });
 
         let forced_limit = *router.forced_handoff_limit.lock();
         let should_pause = handoff.paused_until.is_none()
@@ -329,6 +343,11 @@ impl Router {
         }
 
         shard.wake_pump(self);
+        drop(shard);
+
+        if is_done {
+            self.release_states(number, epoch);
+        }
         is_done.then_some((number, epoch))
     }
 }

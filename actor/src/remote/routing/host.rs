@@ -151,16 +151,19 @@ pub(super) struct Host {
     /// Whether `held` has a key for whose mailbox the pump is not waiting yet.
     pub(super) has_new_key: bool,
     pub(super) handoff: Option<Box<Handoff>>,
+    /// Whether all messages are held, because the states of the actors may still arrive.
+    pub(super) awaits_states: bool,
 }
 
 impl Host {
-    pub(super) fn new(epoch: u64) -> Self {
+    pub(super) fn new(router: &Router, epoch: u64) -> Self {
         Self {
             epoch,
             held: BTreeMap::new(),
             len: 0,
             has_new_key: false,
             handoff: None,
+            awaits_states: router.states.is_some(),
         }
     }
 
@@ -182,6 +185,7 @@ impl Host {
         lease: Lease,
     ) -> Result<(), Undelivered<M>> {
         let is_open = lease == Lease::Valid
+            && !self.awaits_states
             && self
                 .handoff
                 .as_ref()
@@ -265,10 +269,13 @@ impl Host {
             held.outlet = None;
         }
 
-        let recalled = (router.messages.recall)(Arc::clone(cell));
-        self.len += recalled.len();
+        self.hold_first(key, (router.messages.recall)(Arc::clone(cell)));
+    }
 
-        for envelope in recalled.into_iter().rev() {
+    /// Holds `envelopes` for the actor `key`, ahead of those that are held already.
+    pub(super) fn hold_first(&mut self, key: &str, envelopes: VecDeque<Envelope<AnyMessage>>) {
+        self.len += envelopes.len();
+        for envelope in envelopes.into_iter().rev() {
             self.held_for(key).push_front(Queued::new(envelope));
         }
     }
@@ -281,6 +288,10 @@ impl Host {
         refused: &mut Vec<Refused<Routed<AnyMessage>>>,
         cx: &mut Context<'_>,
     ) -> bool {
+        if self.awaits_states {
+            return false;
+        }
+
         let mut must_retry = false;
         let handoff = &mut self.handoff;
         let len = &mut self.len;

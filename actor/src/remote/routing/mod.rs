@@ -10,15 +10,17 @@
 //! A shard moves without the senders' help. Its owner stops the actors (`handoff`), and forwards
 //! what they have not handled, and whatever else arrives, to the next owner. A sender that learns
 //! of the move first sends a marker along the old path, so that its later messages do not overtake
-//! the forwarded ones.
+//! the forwarded ones. The actors of some types take their `state` along.
 
 mod any_message;
 mod handoff;
 mod host;
+mod mover;
 mod pump;
 mod routed_ref;
 mod router;
 mod shard;
+mod state;
 
 pub use router::{
     RouterConfig, RouterStats, ShardOwner, ShardRoute, ShardRouter, route_keyed_actors,

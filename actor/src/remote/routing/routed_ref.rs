@@ -14,7 +14,9 @@ use crate::id::{ActorId, ActorPath};
 use crate::mailbox::{
     Envelope, RefusalReason, Refused, Reservation, attach_current_span, must_yield,
 };
-use crate::refs::{ActorRef, AnyActor, Deliver, Undelivered, Watcher, WatcherId, map_envelope};
+use crate::refs::{
+    ActorRef, AnyActor, Deliver, StateLostFn, Undelivered, Watcher, WatcherId, map_envelope,
+};
 use crate::remote::messages::remote_message::RemoteMessage;
 use crate::remote::messages::routed::Routed;
 use crate::remote::wire::StopMode;
@@ -306,6 +308,13 @@ impl<M: RemoteMessage> AnyActor for RoutedRef<M> {
 
     fn unwatch(&self, watcher: WatcherId) {
         self.router.unwatch(self.id(), watcher);
+        if self.is_sharded() {
+            self.router.unwatch_state(&self.key, watcher);
+        }
+    }
+
+    fn watch_state(&self, watcher: WatcherId, notify: StateLostFn) {
+        self.router.watch_state(&self.key, watcher, notify);
     }
 
     fn watch_needs_strong_ref(&self) -> bool {

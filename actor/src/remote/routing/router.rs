@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::any_message::{AnyMessage, GetFn, MessageType};
 use super::routed_ref::RoutedRef;
 use super::shard::Shard;
+use super::state::{StateType, StateWatchers, States};
 use crate::behavior::Actor;
 use crate::codec::{decode_key, encode_key};
 use crate::dead_letters::DeadLetterReason;
@@ -50,8 +51,10 @@ pub struct RouterConfig {
     pub shard_of: fn(&str, u32) -> u32,
     /// The most messages that are buffered for a shard.
     pub buffer_size: usize,
-    /// How long a moving shard waits for one handler.
+    /// How long a moving shard waits for one actor, and its next owner for the actors' states.
     pub handoff_timeout: Duration,
+    /// The longest time for which a node can use its routes without learning of newer ones.
+    pub lease_duration: Duration,
 }
 
 /// The owner of a shard.
@@ -106,8 +109,9 @@ pub trait ShardRouter: Send + Sync {
     /// epochs, or `None` once the actors' supervisor has terminated.
     fn release_moving(self: Arc<Self>) -> BoxFuture<'static, Option<Vec<(u32, u64)>>>;
 
-    /// Waits until this node has forwarded the messages of other nodes, and their replies. For up
-    /// to `grace`, it also waits for its own messages, and for senders that still use an old route.
+    /// Waits until this node has forwarded the messages of other nodes and their replies, and has
+    /// passed on the states of its actors. For up to `grace`, it also waits for its own messages,
+    /// and for senders that still use an old route.
     fn settle(self: Arc<Self>, grace: Duration) -> BoxFuture<'static, ()>;
 
     /// Returns the counters.
@@ -122,6 +126,9 @@ pub(super) struct Router {
     pub(super) supervisor: Arc<dyn AnyCell>,
     pub(super) messages: MessageType,
     pub(super) shards: Box<[Mutex<Shard>]>,
+    /// Set if this node hosts the actors, and they take their state along.
+    pub(super) states: Option<States>,
+    pub(super) state_watchers: StateWatchers,
     /// The number of open remote references to each shard. Not in the shard, because they are
     /// dropped under locks that a send takes after that of the shard.
     pub(super) endpoints: Box<[AtomicUsize]>,
@@ -183,7 +190,8 @@ where
     let get_local: Arc<GetFn<A::Msg>> = Arc::new(get_local);
     let messages = MessageType::of(Arc::clone(&get_local));
 
-    let router = Router::start(node, actors.supervisor(), messages, config);
+    let state_type = StateType::of::<A>();
+    let router = Router::start(node, actors.supervisor(), messages, state_type, config);
     let published = Arc::downgrade(&router);
     let published_get = Arc::downgrade(&get_local);
     node.publish_prefix(router.name(), move |name| {
@@ -234,6 +242,7 @@ impl Router {
         node: &Node,
         supervisor: Arc<dyn AnyCell>,
         messages: MessageType,
+        state_type: Option<StateType>,
         config: RouterConfig,
     ) -> Arc<Self> {
         let shards = 0..config.shard_count;
@@ -241,6 +250,8 @@ impl Router {
             node: node.clone(),
             messages,
             shards: shards.clone().map(Shard::new).map(Mutex::new).collect(),
+            states: state_type.map(|state_type| States::new(state_type, config.shard_count)),
+            state_watchers: StateWatchers::default(),
             endpoints: shards.map(|_| AtomicUsize::new(0)).collect(),
             lease_expiry: AtomicU64::new(0),
             live_nodes: Mutex::default(),
@@ -261,6 +272,10 @@ impl Router {
             environment.dead_letters.tolerate_loss(router.messages.name);
         }
 
+        let mover = Arc::downgrade(&router);
+        router.supervisor.header().set_mover(mover);
+        router.publish_states();
+
         let owner = Arc::clone(&router);
         router.supervisor.watch(Watcher {
             id: WatcherId::new(environment, environment.next_id()),
@@ -268,6 +283,25 @@ impl Router {
         });
 
         router
+    }
+
+    fn set_route(self: &Arc<Self>, number: u32, route: &ShardRoute) {
+        let mut shard = self.shards[number as usize].lock();
+        if *route == shard.route || self.is_closed() {
+            return;
+        }
+
+        let previous = shard.route.owner.clone();
+        shard.set_route(self, route.clone());
+        drop(shard);
+
+        if route.owner == previous {
+            // The move may have been withdrawn after some actors had stopped.
+            self.resume_actors(number);
+        } else if let Some(owner) = &route.owner {
+            self.transfer_states(number, previous, owner);
+            self.state_watchers.owners_changed.notify_waiters();
+        }
     }
 
     /// Parses the name `shard/epoch` of a lookup, if this node can answer it.
@@ -292,6 +326,8 @@ impl Router {
     fn close(self: Arc<Self>) {
         self.is_closed.store(true, Ordering::SeqCst);
         self.moving_changed.notify_one();
+        self.state_watchers.owners_changed.notify_waiters();
+        self.drop_all_states();
 
         for shard in &self.shards {
             let (messages, wakers) = shard.lock().close();
@@ -342,6 +378,14 @@ impl Router {
 
     pub(super) fn environment(&self) -> &Arc<Environment> {
         self.supervisor.environment()
+    }
+
+    /// Runs `task` in the background, unless the runtime is gone.
+    pub(super) fn spawn(&self, task: BoxFuture<'static, ()>) {
+        let environment = self.environment();
+        if let Some(runtime) = environment.runtime() {
+            environment.spawner.spawn(runtime, task);
+        }
     }
 
     pub(super) fn path(&self, key: &str) -> ActorPath {
@@ -422,11 +466,10 @@ impl ShardRouter for Router {
         live_nodes: BTreeMap<String, Duration>,
     ) {
         *self.live_nodes.lock() = live_nodes;
-        for ((number, shard), route) in (0..).zip(&self.shards).zip(routes) {
-            let is_moving = route.is_moving;
-            shard.lock().set_route(&self, route);
+        for (number, route) in (0..self.config.shard_count).zip(routes) {
+            self.set_route(number, &route);
 
-            if is_moving {
+            if route.is_moving {
                 let is_new = self.moving.lock().insert(number);
                 if is_new {
                     self.moving_changed.notify_one();
@@ -454,6 +497,8 @@ impl ShardRouter for Router {
             shard.expire_lease();
             shard.wake_pump(&self);
         }
+
+        self.drop_released_states();
 
         let mut cells = self.cells();
         // A seeded run must be reproducible.
@@ -494,7 +539,9 @@ impl ShardRouter for Router {
                     || (started_at.elapsed() < grace && (has_senders || shard.buffered() > 0))
             };
 
-            while self.has_lease() && self.shards.iter().zip(&self.endpoints).any(is_busy) {
+            while self.has_lease()
+                && (self.shards.iter().zip(&self.endpoints).any(is_busy) || self.is_transferring())
+            {
                 sleep(SETTLE_INTERVAL).await;
             }
 

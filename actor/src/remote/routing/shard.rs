@@ -114,7 +114,7 @@ impl Shard {
             }
 
             let local = route.owner.as_ref().filter(|owner| owner.is_local);
-            self.host = local.map(|owner| Host::new(owner.epoch));
+            self.host = local.map(|owner| Host::new(router, owner.epoch));
         }
 
         if let Some(host) = &mut self.host {
@@ -189,7 +189,7 @@ impl Shard {
 
     /// Returns the host, unless the sender has addressed an earlier ownership by this node. Its
     /// messages must then follow those that were forwarded.
-    fn host_in(&mut self, epoch: u64) -> Option<&mut Host> {
+    pub(super) fn host_in(&mut self, epoch: u64) -> Option<&mut Host> {
         self.host.as_mut().filter(|host| host.epoch == epoch)
     }
 

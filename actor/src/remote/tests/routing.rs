@@ -20,6 +20,7 @@ async fn route<A: Actor<Msg: RemoteMessage>>(
         shard_of: |_, _| 0,
         buffer_size: 16,
         handoff_timeout: ms(1_000),
+        lease_duration: ms(1_000),
     };
 
     let actors = system.keyed_actors("sums", move |_: &u32| factory());

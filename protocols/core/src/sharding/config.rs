@@ -80,8 +80,8 @@ impl ShardingConfig {
         self
     }
 
-    /// Sets how long a moving shard waits for one handler before that actor is killed. Default:
-    /// 20 s.
+    /// Sets how long a moving shard waits for the handlers and tasks of an actor before that is
+    /// killed, and how long its next owner waits for the actors' states. Default: 20 s.
     pub const fn handoff_timeout(mut self, timeout: Duration) -> Self {
         self.handoff_timeout = timeout;
         self

@@ -161,6 +161,7 @@ async fn sharded_bot(system: &System, node: &Node) -> (ActorRef<BotMsg>, impl Si
         shard_of: |_, _| 0,
         buffer_size: 16,
         handoff_timeout: Duration::from_secs(1),
+        lease_duration: Duration::from_secs(1),
     };
     let bots = system.keyed_actors("bots", |key: &u32| Bot(*key));
     let (bots, router) = route_keyed_actors(node, bots, config)
