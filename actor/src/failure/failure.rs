@@ -17,7 +17,7 @@ use super::panic::{catch_panic, suppress_panic, take_panic_location};
 
 /// The maximum number of errors that are visited in a chain of sources. Real chains are much
 /// shorter, but a faulty `source` can form a cycle.
-const MAX_CHAIN_LEN: usize = 64;
+pub(crate) const MAX_CHAIN_LEN: usize = 64;
 
 /// The result of an actor's hook. `Ok` continues, and `Err` fails the actor.
 ///
@@ -48,6 +48,10 @@ pub type ActorResult = Result<(), Failure>;
 /// implementation that lets `?` convert any error into it. Instead, it dereferences to the
 /// underlying error, or to an error that describes the panic. `?` also converts it into an
 /// `anyhow::Error`, whose `chain` then contains that error.
+///
+/// With the feature `remote`, a failure is serializable, so it can be part of a message or a reply.
+/// The copy prints the same text, and tells whether and where there was a panic. Of the types in
+/// its chain, only an [`AskError`](crate::AskError) can still be [downcast](Self::downcast_ref).
 #[derive(Clone)]
 pub struct Failure(Arc<Cause>);
 
@@ -134,6 +138,21 @@ impl Failure {
         Self(Arc::new(Cause::Panic { message, location }))
     }
 
+    /// Creates a failure for a panic that was caught on another node.
+    #[cfg(feature = "remote")]
+    pub(crate) fn from_remote_panic(message: String, location: Option<String>) -> Self {
+        Self(Arc::new(Cause::Panic { message, location }))
+    }
+
+    /// Returns the message of the panic, or `None` if the failure is not a panic.
+    #[cfg(feature = "remote")]
+    pub(crate) fn panic_message(&self) -> Option<&str> {
+        match &*self.0 {
+            Cause::Error(_) => None,
+            Cause::Panic { message, .. } => Some(message),
+        }
+    }
+
     /// Returns whether the failure is a panic. A supervisor may resume an actor after an error, but
     /// never after a panic.
     #[must_use]
@@ -174,7 +193,7 @@ impl Failure {
     }
 
     /// Returns the underlying error and its sources. The iterator runs user code and may not end.
-    fn chain(&self) -> impl Iterator<Item = &(dyn Error + 'static)> {
+    pub(crate) fn chain(&self) -> impl Iterator<Item = &(dyn Error + 'static)> {
         let outermost: &(dyn Error + 'static) = &**self;
         let mut current = outermost;
 

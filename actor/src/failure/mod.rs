@@ -4,5 +4,7 @@
 mod failure;
 pub mod panic;
 
+#[cfg(feature = "remote")]
+pub(crate) use failure::MAX_CHAIN_LEN;
 pub use failure::{ActorResult, Failure};
 pub(crate) use panic::{catch_panic, suppress_panic};

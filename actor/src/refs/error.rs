@@ -212,6 +212,8 @@ impl_error_traits!(TrySendError);
 
 /// The error returned by an `ask` that received no reply. [`outcome`](Self::outcome) reports
 /// whether the message may have been handled.
+///
+/// With the feature `remote`, it is serializable, so it can be part of a message or a reply.
 #[derive(Debug, Clone, Error)]
 #[non_exhaustive]
 pub enum AskError {
@@ -252,11 +254,13 @@ pub enum AskError {
     /// Refused: the timeout is zero.
     #[error("the ask timeout must be greater than zero")]
     ZeroTimeout,
-    /// Unknown: the timeout expired after the handler had started.
-    #[error("the ask timed out after the handler started")]
+    /// Unknown: the timeout expired after the handler had started, or after the message was sent to
+    /// another node, where it may still have been waiting.
+    #[error("the ask timed out, and its handler may have run")]
     Timeout,
-    /// Unknown: the `Reply` was dropped without sending a value.
-    #[error("the `Reply` was dropped without sending a value")]
+    /// Unknown: the `Reply` was dropped without sending a value. Or the value did not get here from
+    /// another node, for example because it is too large. That cause is logged.
+    #[error("the `Reply` was dropped without a value, or the value could not be delivered")]
     NoReply,
     /// Unknown: the handler failed while handling the message.
     #[error("the handler failed: {0}")]

@@ -20,6 +20,8 @@ mod macros;
 mod moves;
 mod pools;
 mod random_ops;
+#[cfg(target_os = "linux")]
+mod slow_link;
 mod soak;
 mod supervision;
 mod support;

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use greenroom_machine::NodeGeneration;
@@ -32,5 +33,8 @@ pub(in crate::remote) enum LinkCommand {
     /// Declares the peer lost, unless it has restarted and reconnected with a later node generation
     /// than the one given.
     MarkDown(NodeGeneration),
-    Leave,
+    /// Leaves gracefully. The node has already `waited` this long for the peer on another link.
+    Leave {
+        waited: Duration,
+    },
 }

@@ -316,14 +316,17 @@ impl Link {
                     self.session.handle(now, Input::MarkDown);
                 }
             }
-            Some(LinkCommand::Leave) | None => {
-                while let Some(fragment) = self.fragmenter.pop() {
-                    self.session.handle(now, Input::Send(fragment));
-                }
-
-                self.session.handle(now, Input::Leave);
-            }
+            Some(LinkCommand::Leave { waited }) => self.leave(waited),
+            None => self.leave(Duration::ZERO),
         }
+    }
+
+    fn leave(&mut self, waited: Duration) {
+        while let Some(fragment) = self.fragmenter.pop() {
+            self.session.handle(self.now, Input::Send(fragment));
+        }
+
+        self.session.handle(self.now, Input::Leave { waited });
     }
 
     /// Adopts an inbound connection, unless both nodes dialed at the same time and this node wins

@@ -1,6 +1,7 @@
 //! Typed remote messages: type names, versions, lookups, and embedded references and replies.
 
 pub(super) mod directory_protocol;
+mod error_serialization;
 pub(super) mod exportable;
 pub(super) mod lookup;
 mod ref_serialization;

@@ -42,7 +42,8 @@ const PROTOCOL_VERSIONS: ProtocolVersions = ProtocolVersions {
     newest: 2,
 };
 
-/// How long shutdown waits for peers to acknowledge the data sent to them.
+/// How long shutdown waits for peers to acknowledge the data sent to them. A silent peer is given
+/// up after 6 s.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A builder for a [`Node`], created by [`Node::builder`].
@@ -414,6 +415,7 @@ async fn start(
         event_sender,
         peers: Mutex::new(PeerTable::default()),
         warnings: Mutex::default(),
+        kept_addresses: Mutex::default(),
     });
 
     let listener_task = spawn_listener(&shared, bound.listener);

@@ -40,28 +40,41 @@ struct OutboundConnection {
 }
 
 impl Node {
-    /// Connects to whichever node is at `address`, and reconnects if the connection is lost. An
-    /// existing connection to that node is reused.
+    /// Connects to whichever node is at `address`, and stays connected. An existing connection to
+    /// that node is reused.
     ///
     /// If `address` resolves to several IP addresses, they are tried until a node other than this
     /// one answers.
     ///
+    /// If the node there crashes, leaves or is replaced by one with another name, the address is
+    /// dialed again, with pauses of up to 5 s, until [`disconnect`](Self::disconnect) is called or
+    /// this node leaves. The returned handle stays in the state [`Left`](PeerState::Left) once its
+    /// node has left, so get the next one from [`peers`](Self::peers).
+    ///
+    /// A node keeps up to [`MAX_PEERS`](Self::MAX_PEERS) addresses. At the limit, it gives up the
+    /// oldest one that is not connected.
+    ///
     /// # Errors
     ///
-    /// Returns [`ConnectError`] if no node answers within 5 s, or the handshake fails.
+    /// Returns [`ConnectError`] if no node answers within 5 s, or the handshake fails. The address
+    /// is then not dialed again because of this call.
     ///
     /// # Cancel safety
     ///
-    /// If canceled, the connection may still be established.
+    /// If canceled, the connection may still be established, but does not outlast its peer.
     #[doc(alias = "connect_node")]
     pub async fn connect(&self, address: impl ToString) -> Result<Peer, ConnectError> {
         let address = address.to_string();
         let targets = self.shared.resolve(&address).await?;
-        self.shared.connect(targets, None).await
+        let peer = self.shared.connect(targets, None).await?;
+
+        self.shared.keep_address(address, &peer);
+        Ok(peer)
     }
 
     /// Returns the peer named `node`, dialing `address` unless it is already connected. Unlike
-    /// [`connect`](Self::connect), this never returns a different node.
+    /// [`connect`](Self::connect), this never returns a different node, and does not dial the
+    /// address again after the peer has left.
     ///
     /// # Errors
     ///
@@ -101,7 +114,8 @@ impl Node {
     }
 
     /// Connects concurrently to every IP address that `address` resolves to, such as the pods of a
-    /// headless service. The stream yields one result per IP address, in order of completion.
+    /// headless service. The stream yields one result per IP address, in order of completion. The
+    /// addresses are not dialed again after their nodes have left.
     ///
     /// # Errors
     ///
@@ -179,38 +193,57 @@ impl Shared {
         expected: Option<&'a str>,
     ) -> BoxFuture<'a, Result<Peer, ConnectError>> {
         Box::pin(async move {
-            let OutboundConnection {
-                connection,
-                name,
-                target,
-            } = self.dial(targets, expected, Channel::Main).await?;
-            self.check_outbound(&name, &connection.peer_instance)
-                .await?;
-
-            let command = LinkCommand::Dialed(Box::new(connection));
-            let mut peer = self.add_connection(&name, Channel::Main, Some(&target), command)?;
-
-            // Whether or not the wait times out, the state tells the result.
-            let _ = timeout(
-                HANDSHAKE_TIMEOUT,
-                peer.main.state.wait_for(PeerState::is_handshake_done),
-            )
-            .await;
-
-            match peer.state() {
-                PeerState::Connected => return Ok(peer),
-                PeerState::Refused(reason) => {
-                    let node = name.to_string();
-                    return Err(ConnectError::Refused { node, reason });
-                }
-                PeerState::Connecting => peer.main.start_leave(),
-                PeerState::Disconnected | PeerState::Lost | PeerState::Left => {}
-            }
-
-            let error = target.unreachable(io::ErrorKind::TimedOut.into());
-            self.warn(name.as_str(), FailureCause::NoResponse, &error);
-            Err(error)
+            let (peer, target) = self.dial_peer(targets, expected).await?;
+            self.finish_handshake(peer, &target).await
         })
+    }
+
+    /// Dials the targets, and passes the connection to the link of the node that answers. Returns
+    /// that peer and where it was reached. If canceled, it has added no peer.
+    pub(super) async fn dial_peer(
+        self: &Arc<Self>,
+        targets: Vec<DialTarget>,
+        expected: Option<&str>,
+    ) -> Result<(Peer, DialTarget), ConnectError> {
+        let OutboundConnection {
+            connection,
+            name,
+            target,
+        } = self.dial(targets, expected, Channel::Main).await?;
+        self.check_outbound(&name, &connection.peer_instance)
+            .await?;
+
+        let command = LinkCommand::Dialed(Box::new(connection));
+        let peer = self.add_connection(&name, Channel::Main, Some(&target), command)?;
+        Ok((peer, target))
+    }
+
+    /// Waits until the session with `peer`, which has answered at `target`, is established.
+    pub(super) async fn finish_handshake(
+        &self,
+        mut peer: Peer,
+        target: &DialTarget,
+    ) -> Result<Peer, ConnectError> {
+        // Whether or not the wait times out, the state tells the result.
+        let _ = timeout(
+            HANDSHAKE_TIMEOUT,
+            peer.main.state.wait_for(PeerState::is_handshake_done),
+        )
+        .await;
+
+        match peer.state() {
+            PeerState::Connected => return Ok(peer),
+            PeerState::Refused(reason) => {
+                let node = peer.name().to_owned();
+                return Err(ConnectError::Refused { node, reason });
+            }
+            PeerState::Connecting => peer.main.start_leave(),
+            PeerState::Disconnected | PeerState::Lost | PeerState::Left => {}
+        }
+
+        let error = target.unreachable(io::ErrorKind::TimedOut.into());
+        self.warn(peer.name(), FailureCause::NoResponse, &error);
+        Err(error)
     }
 
     /// Returns the first successful handshake. Attempts overlap, so that an endpoint that drops

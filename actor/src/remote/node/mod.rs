@@ -8,6 +8,7 @@ mod duplicate_names;
 mod error;
 mod hosts;
 mod indirect_ref;
+mod kept_addresses;
 mod listener;
 #[cfg(feature = "testkit")]
 mod message_types;
@@ -47,6 +48,7 @@ use crate::system::System;
 use actor_spec::Spawner;
 use dialer::{ConnectionWarnings, DialTarget};
 use directory_actor::{DirectoryRegistry, PrefixResolver};
+use kept_addresses::KeptAddresses;
 use peer::LinkHandle;
 use peer_table::PeerTable;
 
@@ -93,14 +95,15 @@ struct Shared {
     peers: Mutex<PeerTable>,
     forwarding: Arc<Forwarding>,
     warnings: Mutex<ConnectionWarnings>,
+    kept_addresses: Mutex<KeptAddresses>,
 }
 
 type TrustFn = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
 impl Node {
     /// The maximum number of peers, each of which uses connections, buffers and tasks. At the
-    /// limit, a [lost](crate::remote::PeerState::Lost) peer is evicted to admit a new one and is no
-    /// longer redialed.
+    /// limit, a [lost](crate::remote::PeerState::Lost) peer is evicted to admit a new one. It is
+    /// then redialed only if its address was given to [`connect`](Self::connect).
     pub const MAX_PEERS: usize = 1_000;
 
     /// Returns a builder for a node that listens on `address`, such as `127.0.0.1:7401` or
@@ -246,8 +249,8 @@ impl Node {
     /// peer is unknown or has reconnected with a later generation than `generation`.
     ///
     /// The peer is redialed for 10 more minutes, and then removed from the [peers](Self::peers).
-    /// If it returns later, one of the two nodes must [connect](Self::connect) again. Cluster
-    /// membership does that by itself, every 30 s by default.
+    /// After that, only an address that was given to [`connect`](Self::connect) is still dialed.
+    /// Cluster membership dials its former members by itself, every 30 s by default.
     #[doc(alias = "quarantine")]
     pub fn mark_down(&self, node: &str, generation: NodeGeneration) {
         let mut peers = self.shared.peers.lock();
@@ -414,6 +417,7 @@ impl Shared {
 
     async fn leave(&self) {
         self.wait_for_relays().await;
+        self.forget_addresses();
 
         let (known_peers, listener_task) = {
             let mut peers = self.peers.lock();
@@ -424,11 +428,7 @@ impl Shared {
             task.abort();
         }
 
-        let leaving = known_peers.map(|mut peer| async move {
-            peer.control.leave().await;
-            peer.main.leave().await;
-        });
-        join_all(leaving).await;
+        join_all(known_peers.map(Peer::leave)).await;
         self.forwarding.close();
     }
 }

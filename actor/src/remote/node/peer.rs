@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use greenroom_machine::NodeName;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::actor_spec::ActorSpec;
 use super::dialer::FailureCause;
@@ -136,13 +136,18 @@ impl LinkHandle {
 
     /// Starts a graceful leave without waiting for it.
     pub(super) fn start_leave(&self) {
-        // A link that has already ended needs no action.
-        let _ = self.association.send_command(LinkCommand::Leave);
+        self.start_leave_after(Duration::ZERO);
     }
 
-    /// Leaves gracefully and waits until the link has ended.
-    pub(super) async fn leave(&mut self) {
-        self.start_leave();
+    fn start_leave_after(&self, waited: Duration) {
+        // A link that has already ended needs no action.
+        let _ = self.association.send_command(LinkCommand::Leave { waited });
+    }
+
+    /// Leaves gracefully and waits until the link has ended. The time for which the node has
+    /// already `waited` for the peer counts toward the timeout.
+    async fn leave(&mut self, waited: Duration) {
+        self.start_leave_after(waited);
         let _ = self.state.wait_for(|state| *state == PeerState::Left).await;
     }
 }
@@ -172,6 +177,14 @@ impl Peer {
     pub(super) fn start_leave(&self) {
         self.main.start_leave();
         self.control.start_leave();
+    }
+
+    /// Leaves gracefully on both links, and waits until they have ended.
+    pub(super) async fn leave(mut self) {
+        // The control link goes first, because both nodes abort it when the main link ends.
+        let started_at = Instant::now();
+        self.control.leave(Duration::ZERO).await;
+        self.main.leave(started_at.elapsed()).await;
     }
 
     /// Returns the peer's node name.

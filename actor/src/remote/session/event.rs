@@ -1,5 +1,7 @@
 //! The inputs, outputs and events of the session state machine.
 
+use std::time::Duration;
+
 use greenroom_machine::{NodeGeneration, NodeName};
 
 use super::frame::{Frame, HandshakeRefusal};
@@ -33,8 +35,11 @@ pub(in crate::remote) enum Input<P> {
     /// Declares the peer lost, regardless of the state of the connection. The session closes unless
     /// the peer reconnects in time.
     MarkDown,
-    /// The local node is leaving.
-    Leave,
+    /// The local node is leaving, and has already `waited` this long for the peer in another
+    /// session.
+    Leave {
+        waited: Duration,
+    },
 }
 
 /// An action or notification for the driver of a session.

@@ -31,6 +31,10 @@ const MAX_PENDING_ACK_BYTES: u64 = 256 << 10;
 /// write. A busier connection acknowledges many packets at once anyway.
 const PIGGYBACK_AFTER: Duration = Duration::from_millis(20);
 
+/// The least time that a leaving node waits for the peer. A peer that is running acknowledges
+/// within a round trip, even if its other connection has stalled.
+const MIN_LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// One side of a session between two nodes, which outlives individual connections.
 ///
 /// The driver opens connections on request, passes in received frames, and reports when a
@@ -310,7 +314,7 @@ impl<P: SessionPacket> Session<P> {
         self.emit(Event::Closed);
     }
 
-    fn leave(&mut self, now: Duration) {
+    fn leave(&mut self, now: Duration, waited: Duration) {
         self.is_leaving = true;
 
         // An idle connection is reopened to send `Goodbye`, or is being reopened already.
@@ -323,8 +327,10 @@ impl<P: SessionPacket> Session<P> {
             return;
         }
 
+        // A silent peer is waited for once, and not once for each of its sessions.
+        let timeout = self.config.leave_timeout.saturating_sub(waited);
         self.timers
-            .set(Timer::LeaveTimeout, now + self.config.leave_timeout);
+            .set(Timer::LeaveTimeout, now + timeout.max(MIN_LEAVE_TIMEOUT));
 
         if self.phase == Phase::Established && !self.acks.is_all_acked() {
             // The peer acknowledges at once when it gets a heartbeat, instead of after a delay.
@@ -341,16 +347,18 @@ impl<P: SessionPacket> Session<P> {
             self.send_ack(now);
             self.write_frame(now, Frame::Goodbye);
             self.closed_gracefully = true;
-            self.start_closing(now);
+
+            let deadline = self.timers.get(&Timer::LeaveTimeout);
+            self.start_closing(deadline.expect("a leaving session has a timeout"));
         }
     }
 
-    /// Waits for the peer to close the connection, which ensures that it reads the last frame.
-    fn start_closing(&mut self, now: Duration) {
+    /// Waits until `deadline` for the peer to close the connection, which ensures that it reads the
+    /// last frame.
+    fn start_closing(&mut self, deadline: Duration) {
         self.phase = Phase::Closing;
         self.timers = Timers::new();
-        self.timers
-            .set(Timer::LeaveTimeout, now + self.config.handshake_timeout);
+        self.timers.set(Timer::LeaveTimeout, deadline);
     }
 
     fn handle_disconnect(&mut self, now: Duration) {
@@ -501,7 +509,7 @@ impl<P: SessionPacket> Machine for Session<P> {
             Input::Send(packet) => self.send(now, packet),
             Input::ProtocolViolation(reason) => self.close_on_violation(reason),
             Input::MarkDown => self.mark_down(now),
-            Input::Leave => self.leave(now),
+            Input::Leave { waited } => self.leave(now, waited),
         }
     }
 
@@ -622,7 +630,7 @@ impl<P: SessionPacket> Session<P> {
         self.write_frame(now, Frame::Refused(refusal.clone()));
         self.fail_all_packets(DeliveryOutcome::Unknown);
         self.emit(Event::Refused(refusal));
-        self.start_closing(now);
+        self.start_closing(now + self.config.handshake_timeout);
     }
 }
 
@@ -699,7 +707,7 @@ impl<P: SessionPacket> Session<P> {
         self.idle.is_closed = true;
 
         if self.is_leaving {
-            self.leave(now);
+            self.leave(now, Duration::ZERO);
         } else if !self.pending.is_empty() {
             self.wake_from_idle(now);
         }

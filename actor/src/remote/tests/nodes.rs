@@ -310,7 +310,12 @@ async fn only_a_peer_that_is_marked_down_and_stays_away_is_forgotten() {
     ];
 
     for (is_marked_down, outage, expected) in cases {
+        // An address that was given to `connect` is never forgotten.
         let pair = NodePair::new().await;
+        pair.local.node.disconnect("there").await;
+        let peer = pair.local.node.connect_to("there", "there").await;
+        peer.expect("the connection succeeds");
+
         pair.network.fail_next_dials(u32::MAX);
         pair.network.reset_connections();
         if is_marked_down {

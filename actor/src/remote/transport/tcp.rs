@@ -120,7 +120,7 @@ impl Transport for TcpTransport {
         let address = address.to_owned();
         Box::pin(async move {
             let stream = TcpStream::connect(address).await?;
-            stream.set_nodelay(true)?;
+            minimize_latency(&stream)?;
 
             if matches!(security, Security::UserSecret(_))
                 && !stream.peer_addr()?.ip().is_loopback()
@@ -178,7 +178,7 @@ impl Listener for TcpAcceptor {
             let (stream, remote) = self.listener.accept().await?;
             let credentials = self.credentials.clone();
             let handshake: Handshake = Box::pin(async move {
-                stream.set_nodelay(true)?;
+                minimize_latency(&stream)?;
                 let Some(credentials) = credentials else {
                     return Ok(plaintext_stream(stream));
                 };
@@ -199,6 +199,32 @@ impl Listener for TcpAcceptor {
 
             Ok((handshake, remote.ip().to_string()))
         })
+    }
+}
+
+/// Sets the socket options that keep small messages from waiting in the kernel.
+fn minimize_latency(stream: &TcpStream) -> io::Result<()> {
+    #[cfg(any(target_os = "android", target_os = "linux"))]
+    limit_unsent_data(stream);
+
+    stream.set_nodelay(true)
+}
+
+/// Makes writes wait while the kernel holds data that it cannot send yet (`TCP_NOTSENT_LOWAT`).
+///
+/// The send buffer grows to megabytes. It would take all fragments of a large message at once, and
+/// on a slow link, later messages would wait behind them for seconds. Unlike a smaller buffer, this
+/// does not limit the data in flight, so a fast link with a long round trip stays full.
+#[cfg(any(target_os = "android", target_os = "linux"))]
+fn limit_unsent_data(stream: &TcpStream) {
+    use greenroom_resilience::logging;
+    use socket2::SockRef;
+
+    use crate::remote::flow_control::MAX_FRAGMENT_SIZE;
+
+    // Some sandboxes lack the option. The connection works without it.
+    if let Err(error) = SockRef::from(stream).set_tcp_notsent_lowat(MAX_FRAGMENT_SIZE as u32) {
+        logging::debug!(%error, "failed to limit the unsent data of a connection");
     }
 }
 

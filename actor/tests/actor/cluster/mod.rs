@@ -2,10 +2,13 @@
 
 mod connect;
 mod deadlines;
+mod errors;
 mod faults;
 mod forwarding;
+mod leave;
 mod placement;
 mod random_faults;
+mod redial;
 mod stream_faults;
 mod streams;
 mod traces;

@@ -67,7 +67,7 @@ fn leaving_node_reconnects_to_idle_peer_to_send_goodbye() {
     let mut pair = idle_closing_pair(1);
     pair.run(ms(600_000));
     pair.world.take_events();
-    pair.input(pair.b, Input::Leave);
+    pair.input(pair.b, Input::Leave { waited: ms(0) });
     pair.run(ms(1_000));
     assert_eq!(
         pair.take_observed(pair.a).last(),
@@ -101,7 +101,7 @@ fn leaving_during_idle_close_delivers_pending_packets() {
         pair.world.take_events();
 
         let packet = pair.send(pair.b, false);
-        pair.input(pair.b, Input::Leave);
+        pair.input(pair.b, Input::Leave { waited: ms(0) });
         pair.run(ms(1_000));
 
         let expected = [Observed::Received(packet), Observed::Event(Event::Closed)];

@@ -15,7 +15,7 @@ fn leaving_node_delivers_all_sent_packets_first() {
     let mut pair = SessionPair::new(1, link());
     pair.run(ms(100));
     let packets = [pair.send(pair.a, false), pair.send(pair.a, true)];
-    pair.input(pair.a, Input::Leave);
+    pair.input(pair.a, Input::Leave { waited: ms(0) });
     pair.run(ms(200));
 
     let observed = pair.take_observed(pair.b);
@@ -27,7 +27,7 @@ fn leaving_node_delivers_all_sent_packets_first() {
 
     let mut pair = SessionPair::new(1, link());
     pair.run(ms(100));
-    pair.input(pair.b, Input::Leave);
+    pair.input(pair.b, Input::Leave { waited: ms(0) });
     pair.run(ms(200));
 
     let observed = pair.take_observed(pair.a);
@@ -49,7 +49,7 @@ fn leave_timeout_is_extended_while_acks_arrive() {
         pair.send(pair.a, false);
     }
 
-    pair.input(pair.a, Input::Leave);
+    pair.input(pair.a, Input::Leave { waited: ms(0) });
     pair.run(ms(20_000));
     let observed = pair.take_observed(pair.a);
     let lost = observed
@@ -64,7 +64,7 @@ fn packet_sent_after_leave_fails_as_unreachable() {
     pair.run(ms(100));
     pair.take_observed(pair.a);
     pair.send(pair.a, false);
-    pair.input(pair.a, Input::Leave);
+    pair.input(pair.a, Input::Leave { waited: ms(0) });
 
     let late = pair.send(pair.a, true);
     assert_eq!(
@@ -239,7 +239,11 @@ fn quiet_control_connection_sends_acknowledgments_with_its_packets() {
             Some(Input::Frame(Frame::Heartbeat)),
             vec![Frame::Ack(3)],
         ),
-        (502, Some(Input::Leave), vec![Frame::Heartbeat]),
+        (
+            502,
+            Some(Input::Leave { waited: ms(0) }),
+            vec![Frame::Heartbeat],
+        ),
     ];
 
     for (at, input, expected) in steps {
