@@ -53,7 +53,8 @@
 //! | Spawning and shutting down | [`System`], [`Spawn`], [`ShutdownPhase`] |
 //! | Sending messages | [`ActorRef`], [`SendError`], [`AskError`], [`Outcome`] |
 //! | Handling failures | [`Failure`], [`Strategy`](supervision::Strategy), [`Signal`] |
-//! | Working with groups of actors | [`KeyedActors`], [`Pool`], [`Topic`], [`Receptionist`] |
+//! | Working with groups of actors | [`KeyedActors`], [`Pool`], [`Topic`], [`Group`] |
+//! | Finding actors | [`Receptionist`], [`ServiceKey`] |
 //! | Inspecting a running system | [`Snapshot`], [`DeadLetters`] |
 //! | Timeouts, retries and circuit breakers for any call | [`Pipeline`](resilience::Pipeline) |
 //! | Running on several nodes | `cluster::Cluster` (feature `cluster`) |
@@ -149,14 +150,14 @@ pub use greenroom_actor::{
     Accepts, Actor, ActorId, ActorInfo, ActorPath, ActorRef, ActorResult, ActorSink, ActorState,
     AdapterError, Ask, AskError, AsyncFactory, Autoscale, BlockingActor, BroadcastReport,
     ClassifyReply, ConfigError, Context, DEFAULT_TIMEOUT, DeadLetter, DeadLetterCounts,
-    DeadLetterReason, DeadLetters, Factory, Failure, GuardedAsk, GuardedCause, GuardedError,
-    GuardedRef, GuardedTell, Key, KeyedActorError, KeyedActors, Listing, LookupError, LostWork,
-    MailboxConfig, MakeMessage, Outcome, Overflow, Pool, PoolError, PublishReport, Receptionist,
-    Reply, ReusableFactory, Routing, SendError, ServiceKey, ShutdownError, ShutdownPhase, Signal,
-    SlowSubscriber, Snapshot, Spawn, SpawnError, SpawnKeyedActors, SpawnPool, StashFull,
-    StopReason, StreamEvent, System, SystemBuilder, Target, Tell, Terminated, TimerError,
-    TooManyTasks, Topic, TopicError, TrySendError, ValueFactory, actor, message, signal, started,
-    stopped, stopping,
+    DeadLetterReason, DeadLetters, Factory, Failure, Group, GroupError, GroupEvent, GuardedAsk,
+    GuardedCause, GuardedError, GuardedRef, GuardedTell, Key, KeyedActorError, KeyedActors,
+    Listing, LookupError, LostWork, MailboxConfig, MakeMessage, Outcome, Overflow, Pool, PoolError,
+    PublishReport, Receptionist, Reply, ReusableFactory, Routing, SendError, ServiceKey,
+    ShutdownError, ShutdownPhase, Signal, SlowSubscriber, Snapshot, Spawn, SpawnError,
+    SpawnKeyedActors, SpawnPool, StashFull, StopReason, StreamEvent, System, SystemBuilder, Target,
+    Tell, Terminated, TimerError, TooManyTasks, Topic, TopicError, TrySendError, ValueFactory,
+    actor, message, signal, started, stopped, stopping,
 };
 // The root of that crate also has a module of this name.
 #[doc(inline)]

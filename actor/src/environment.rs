@@ -17,7 +17,7 @@ use crate::failure::{Failure, catch_panic};
 use crate::id::{ActorId, ActorPath};
 use crate::lost_work::Losses;
 use crate::process::TaskSpawner;
-use crate::service_registry::ServiceRegistry;
+use crate::service_registry::{MAX_GROUPS, MAX_SERVICES, ServiceRegistry};
 use crate::shutdown_hooks::ShutdownState;
 use crate::sync::Mutex;
 use crate::time::TimerDriver;
@@ -46,6 +46,8 @@ pub(crate) struct Environment {
     pub(crate) limits: Limits,
     /// The receptionist's services and the topics, by type and name.
     pub(crate) services: ServiceRegistry,
+    /// The groups, which peers can create and which therefore have a limit of their own.
+    pub(crate) groups: ServiceRegistry,
     pub(crate) origin: Instant,
     pub(crate) wall_clock: WallClock,
     pub(crate) tracer: Tracer,
@@ -132,6 +134,9 @@ pub(crate) struct Totals {
     pub(crate) limit_refusals: AtomicU64,
     #[cfg(feature = "remote")]
     pub(crate) streams: StreamTotals,
+    /// The published messages that currently wait to be sent to other nodes.
+    #[cfg(feature = "remote")]
+    pub(crate) in_outboxes: AtomicU64,
 }
 
 /// Counters for the streams that cross nodes.
@@ -188,7 +193,8 @@ impl Environment {
             stop_grace,
             kill_grace,
             limits: Limits::default(),
-            services: ServiceRegistry::default(),
+            services: ServiceRegistry::new(MAX_SERVICES),
+            groups: ServiceRegistry::new(MAX_GROUPS),
             origin,
             wall_clock: WallClock::default(),
             tracer: Tracer::default(),

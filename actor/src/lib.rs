@@ -50,8 +50,8 @@ pub use behavior::{
 pub use config_error::ConfigError;
 pub use dead_letters::{DeadLetter, DeadLetterCounts, DeadLetterReason, DeadLetters};
 pub use discovery::{
-    Listing, LookupError, PublishReport, Receptionist, ServiceKey, SlowSubscriber, Topic,
-    TopicError,
+    Group, GroupError, GroupEvent, Listing, LookupError, PublishReport, Receptionist, ServiceKey,
+    SlowSubscriber, Topic, TopicError,
 };
 pub use erased_key::Key;
 pub use failure::{ActorResult, Failure, panic};

@@ -1,4 +1,4 @@
-//! The system-wide map that stores receptionist services and topics by type and name.
+//! The system-wide maps that store receptionist services, topics and groups by type and name.
 
 use std::any::{Any, TypeId};
 use std::fmt;
@@ -7,8 +7,13 @@ use std::sync::{Arc, Weak};
 use dashmap::DashMap;
 
 /// A map keyed by type and name. It is never iterated, so its order cannot affect determinism.
-#[derive(Default)]
-pub(crate) struct ServiceRegistry(Arc<Entries>);
+pub(crate) struct ServiceRegistry {
+    entries: Arc<Entries>,
+    /// The maximum number of `entries`.
+    limit: usize,
+    /// The values without a name. The program's types bound their number.
+    by_type: DashMap<TypeId, Arc<Value>>,
+}
 
 type Entries = DashMap<EntryKey, Entry>;
 type EntryKey = (TypeId, Box<str>);
@@ -59,13 +64,32 @@ impl Drop for Name {
 }
 
 /// The maximum number of topics and service keys that are in use at once.
-const MAX_ENTRIES: usize = 65_536;
+pub(crate) const MAX_SERVICES: usize = 65_536;
+
+/// The maximum number of groups that are in use at once. A node also has those of its peers, so
+/// this leaves room for ten nodes with 100,000 each.
+pub(crate) const MAX_GROUPS: usize = 1_000_000;
 
 impl ServiceRegistry {
+    pub(crate) fn new(limit: usize) -> Self {
+        Self {
+            entries: Arc::default(),
+            limit,
+            by_type: DashMap::new(),
+        }
+    }
+
+    /// Returns the one value of type `T`, creating it if necessary. It lives as long as the system.
+    pub(crate) fn of_type<T: Any + Send + Sync>(&self, create: impl FnOnce() -> T) -> Arc<T> {
+        let entry = self.by_type.entry(TypeId::of::<T>());
+        let value = Arc::clone(&entry.or_insert_with(|| Arc::new(create())));
+        value.downcast().expect("a value is stored under its type")
+    }
+
     /// Returns the value of type `T` called `name`, creating it if necessary. The value must keep
     /// the [`Name`], and is freed with its last reference. Returns `None` if it does not exist and
     /// the registry is full.
-    pub(crate) fn open<T>(&self, name: &str, create: fn(Name) -> T) -> Option<Arc<T>>
+    pub(crate) fn open<T>(&self, name: &str, create: impl Fn(Name) -> T) -> Option<Arc<T>>
     where
         T: Any + Send + Sync,
     {
@@ -88,12 +112,12 @@ impl ServiceRegistry {
         }
 
         let vacancy = || Entry::WhileUsed(Weak::<()>::new());
-        let mut entry = self.0.entry(key.clone()).or_insert_with(vacancy);
+        let mut entry = self.entries.entry(key.clone()).or_insert_with(vacancy);
         if let Some(created_meanwhile) = entry.upgrade() {
             return Some(created_meanwhile);
         }
 
-        let entries = Arc::downgrade(&self.0);
+        let entries = Arc::downgrade(&self.entries);
         let value = create(Name { key, entries });
         *entry = Entry::WhileUsed(Arc::downgrade(&value));
         Some(value)
@@ -106,7 +130,7 @@ impl ServiceRegistry {
         let key = (TypeId::of::<T>(), name.into());
         if self.has_room_for(&key) {
             let permanent = || Entry::Permanent(Arc::new(value));
-            self.0.entry(key).or_insert_with(permanent);
+            self.entries.entry(key).or_insert_with(permanent);
         }
     }
 
@@ -117,18 +141,18 @@ impl ServiceRegistry {
     }
 
     fn find_erased(&self, key: &EntryKey) -> Option<Arc<Value>> {
-        self.0.get(key)?.upgrade()
+        self.entries.get(key)?.upgrade()
     }
 
     fn has_room_for(&self, key: &EntryKey) -> bool {
-        self.0.len() < MAX_ENTRIES || self.0.contains_key(key)
+        self.entries.len() < self.limit || self.entries.contains_key(key)
     }
 }
 
 impl fmt::Debug for ServiceRegistry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ServiceRegistry")
-            .field("names", &self.0.len())
+            .field("names", &self.entries.len())
             .finish()
     }
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use greenroom::System;
-use greenroom::remote::Node;
+use greenroom::remote::{Node, RemoteMessage};
+use greenroom::{Group, System};
 use greenroom_durable::EntityRuntime;
 use greenroom_durable::release::ReleaseCheck;
 use greenroom_durable::saga::AnySagas;
@@ -84,6 +84,30 @@ impl Cluster {
     #[must_use]
     pub fn membership(&self) -> &Membership {
         &self.0.membership
+    }
+
+    /// Returns the group `name` of the whole cluster. Unlike the name of a component, it can be any
+    /// text of up to 1,024 bytes.
+    ///
+    /// This is [`Node::share_groups`] followed by [`System::group`], so only the first call for a
+    /// message type waits for the other nodes. See `docs/actors/discovery.md`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError::Start`] with the error of either method.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
+    pub async fn group<M: RemoteMessage>(
+        &self,
+        name: impl AsRef<str>,
+    ) -> Result<Group<M>, ClusterError> {
+        let shared = self.node().share_groups::<M>().await;
+        shared.map_err(|error| ClusterError::start("a group", error))?;
+
+        let group = self.system().group(name);
+        group.map_err(|error| ClusterError::start("a group", error))
     }
 
     /// Returns the addresses that the last successful discovery lookup found, whether or not a node

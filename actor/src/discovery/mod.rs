@@ -1,10 +1,18 @@
-//! Actor discovery: the receptionist, publish/subscribe topics, and lookup by path.
+//! Actor discovery: the receptionist, groups, publish/subscribe topics, and lookup by path.
 
+mod fan_out;
+pub(crate) mod group;
+pub(crate) mod journal;
 mod lookup;
+#[cfg(feature = "remote")]
+pub(crate) mod outbox;
 mod receptionist;
-mod roster;
-mod topic;
+pub(crate) mod roster;
+pub(crate) mod service;
+pub(crate) mod topic;
 
+pub use fan_out::{PublishReport, SlowSubscriber};
+pub use group::{Group, GroupError, GroupEvent};
 pub use lookup::LookupError;
 pub use receptionist::{Listing, Receptionist, ServiceKey};
-pub use topic::{PublishReport, SlowSubscriber, Topic, TopicError};
+pub use topic::{Topic, TopicError};

@@ -2,18 +2,15 @@
 
 use std::fmt;
 use std::marker::PhantomData;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::channel::oneshot;
-use futures::future::select;
-
-use super::roster::{Identity, Roster};
+use super::journal::Journal;
+use super::roster::{Identity, Source};
+use super::service::Service;
 use crate::environment::Environment;
 use crate::mailbox::Envelope;
 use crate::refs::{ActorRef, Permit};
-use crate::service_registry::Name;
 use crate::system::System;
 
 /// A subscriber gets its next listing after one millisecond for this many actors in the last one.
@@ -83,29 +80,6 @@ impl<M> fmt::Debug for Listing<M> {
     }
 }
 
-/// The registrations and subscriptions of one key. It lives for as long as it has any.
-struct Service<M> {
-    _name: Name,
-    registrations: Arc<Roster>,
-    subscriptions: Arc<Roster>,
-    _message: PhantomData<fn(M)>,
-}
-
-/// What a service stores for a registered actor.
-struct Registration<M> {
-    actor: ActorRef<M>,
-    _service: Arc<Service<M>>,
-}
-
-/// What a service stores for a subscriber: the ties to the task that sends its listings.
-struct Subscription<M> {
-    /// Dropping this ends the task.
-    cancel: oneshot::Sender<()>,
-    /// Completes when the task has ended.
-    ended: oneshot::Receiver<()>,
-    _service: Arc<Service<M>>,
-}
-
 /// A registry in which actors are registered and found by [`ServiceKey`]. See
 /// [`System::receptionist`].
 ///
@@ -129,7 +103,7 @@ struct Subscription<M> {
 /// # Ok(()) }
 /// ```
 #[derive(Clone)]
-#[doc(alias = "Registry", alias = "pg")]
+#[doc(alias = "Registry")]
 pub struct Receptionist {
     environment: Arc<Environment>,
 }
@@ -147,14 +121,7 @@ impl Receptionist {
             return false;
         };
 
-        let registration = Box::new(Registration {
-            actor: actor.clone(),
-            _service: Arc::clone(&service),
-        });
-        let identity = Identity::of(&**actor.inner());
-        let registrations = &service.registrations;
-        registrations.join(identity, &actor.to_any_actor(), registration);
-
+        service.register(actor, Source::ThisNode);
         true
     }
 
@@ -189,39 +156,12 @@ impl Receptionist {
         key: &ServiceKey<M>,
         subscriber: &ActorRef<Listing<M>>,
     ) -> bool {
-        let service = self.get_or_create_service(key);
-        let runtime = self.environment.runtime();
-        let Some((service, runtime)) = service.zip(runtime) else {
+        let Some(service) = self.get_or_create_service(key) else {
             return false;
         };
 
-        let (cancel, canceled) = oneshot::channel();
-        let (running, ended) = oneshot::channel::<()>();
-        let subscription = Box::new(Subscription {
-            cancel,
-            ended,
-            _service: Arc::clone(&service),
-        });
-
-        let identity = Identity::of(&**subscriber.inner());
-        let subscriptions = &service.subscriptions;
-        let replaced = subscriptions.join(identity, &subscriber.to_any_actor(), subscription);
-        let replaced = replaced.and_then(|details| details.downcast::<Subscription<M>>().ok());
-        let previous_task = replaced.map(|subscription| subscription.cancel());
-
-        let subscriber = subscriber.clone();
-        let task = async move {
-            // On another thread, it could otherwise send an older listing after a newer one.
-            if let Some(previous_task) = previous_task {
-                previous_task.await.ok();
-            }
-
-            select(canceled, pin!(service.forward_listings(&subscriber))).await;
-            drop(running);
-        };
-        drop(self.environment.spawner.spawn(runtime, Box::pin(task)));
-
-        true
+        let listings = Box::pin(Arc::clone(&service).forward_listings(subscriber.clone()));
+        service.subscribe(&self.environment, &subscriber.to_any_actor(), listings)
     }
 
     /// Stops sending listings of `key` to `subscriber`.
@@ -240,36 +180,19 @@ impl Receptionist {
         self.environment.services.get(key.name)
     }
 
-    fn get_or_create_service<M: Send + 'static>(
+    pub(crate) fn get_or_create_service<M: Send + 'static>(
         &self,
         key: &ServiceKey<M>,
     ) -> Option<Arc<Service<M>>> {
-        self.environment.services.open(key.name, |name| Service {
-            _name: name,
-            registrations: Roster::new(),
-            subscriptions: Roster::new(),
-            _message: PhantomData,
-        })
-    }
-}
-
-impl<M> Subscription<M> {
-    /// Ends the task, and returns a future that completes when it has ended.
-    fn cancel(self) -> oneshot::Receiver<()> {
-        drop(self.cancel);
-        self.ended
+        let create = |name| Service::new(name, Journal::new());
+        self.environment.services.open(key.name, create)
     }
 }
 
 impl<M: Send + 'static> Service<M> {
-    fn actors(&self) -> Vec<ActorRef<M>> {
-        self.registrations
-            .collect(|_, registration: &Registration<M>| registration.actor.clone())
-    }
-
     /// Sends `subscriber` the latest listing whenever it has changed and the mailbox has capacity,
     /// until the subscriber stops.
-    async fn forward_listings(&self, subscriber: &ActorRef<Listing<M>>) {
+    async fn forward_listings(self: Arc<Self>, subscriber: ActorRef<Listing<M>>) {
         let mut changes = self.registrations.changes();
         loop {
             let mut permit = Permit::new(&**subscriber.inner());

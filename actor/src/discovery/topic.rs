@@ -4,47 +4,20 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::{Arc, Weak};
 
-use futures::future::join_all;
 use thiserror::Error;
 use tokio::task::coop::consume_budget;
 
+use super::fan_out::{Destination, FanOut, PublishReport, Recipient, SlowSubscriber};
+#[cfg(feature = "remote")]
+use super::outbox::Outbox;
 use super::roster::{Identity, Roster};
 use crate::behavior::{Actor, AdapterError, Context};
-use crate::dead_letters::DeadLetterReason;
 use crate::environment::Environment;
-#[cfg(feature = "remote")]
-use crate::refs::WatcherId;
-use crate::refs::{ActorRef, SendError, TrySendError};
+use crate::refs::ActorRef;
 use crate::service_registry::Name;
+#[cfg(feature = "remote")]
+use crate::sync::Mutex;
 use crate::system::System;
-
-/// The policy that applies when a subscriber's mailbox is full.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
-pub enum SlowSubscriber {
-    /// The subscriber misses the message, which is counted and becomes a dead letter. This is the
-    /// default, so that a slow subscriber does not delay the publisher.
-    #[default]
-    Miss,
-    /// The publisher waits for capacity, up to the default timeout. After that the subscriber
-    /// misses the message.
-    Wait,
-    /// The subscriber is unsubscribed. The message is counted and becomes a dead letter.
-    Remove,
-}
-
-/// The result of publishing one message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
-pub struct PublishReport {
-    /// The number of subscribers that accepted the message. A mailbox whose overflow policy drops
-    /// messages may still have turned it into a dead letter.
-    pub delivered: usize,
-    /// The number of subscribers that missed the message.
-    pub missed: usize,
-    /// The number of subscribers that were unsubscribed because they were too slow or are stopping.
-    pub removed: usize,
-}
 
 /// The error returned by [`System::topic`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -58,22 +31,27 @@ pub enum TopicError {
 
 /// What the roster of a topic stores for a subscriber.
 struct Subscription<M> {
-    actor: ActorRef<M>,
+    destination: Destination<M>,
     on_slow: SlowSubscriber,
     /// A topic stays in use for as long as it has a subscriber.
     _topic: Topic<M>,
 }
 
-/// A subscriber that a message is being published to.
-struct Recipient<M> {
-    identity: Identity,
-    actor: ActorRef<M>,
-    on_slow: SlowSubscriber,
+/// The peers with which one node shares a topic. Dropping it ends the sharing.
+#[cfg(feature = "remote")]
+pub(crate) trait Peers<M>: Send + Sync {
+    /// Returns the outbox of each peer.
+    fn outboxes(&self) -> Vec<Arc<Outbox<M>>>;
+
+    fn on_slow(&self) -> SlowSubscriber;
 }
 
 struct Shared<M> {
     name: Name,
     subscribers: Arc<Roster>,
+    /// One entry for each node of this system that shares the topic.
+    #[cfg(feature = "remote")]
+    peers: Mutex<Vec<Arc<dyn Peers<M>>>>,
     _message: PhantomData<ActorRef<M>>,
 }
 
@@ -117,13 +95,14 @@ impl<M: Clone + Send + 'static> Topic<M> {
     }
 
     fn add(&self, identity: Identity, actor: &ActorRef<M>, on_slow: SlowSubscriber) {
+        let subscribers = &self.shared.subscribers;
+        let destination_of = |current: &Subscription<M>| current.destination.clone();
         let subscription = Box::new(Subscription {
-            actor: actor.clone(),
+            destination: Destination::of(actor, || subscribers.select(identity, destination_of)),
             on_slow,
             _topic: self.clone(),
         });
 
-        let subscribers = &self.shared.subscribers;
         subscribers.join(identity, &actor.to_any_actor(), subscription);
     }
 
@@ -133,7 +112,7 @@ impl<M: Clone + Send + 'static> Topic<M> {
         self.shared.subscribers.leave(identity);
     }
 
-    /// Returns the number of subscribers.
+    /// Returns the number of subscribers on this node.
     #[must_use]
     pub fn subscriber_count(&self) -> usize {
         self.shared.subscribers.len()
@@ -150,100 +129,102 @@ impl<M: Clone + Send + 'static> Topic<M> {
     /// the message. The future may also yield before it sends anything. If it is dropped then, no
     /// subscriber receives the message.
     pub async fn publish(&self, message: M) -> PublishReport {
-        self.publish_to_others(None, message).await
-    }
-
-    /// Like `publish`, but skips the adapter of `excluded_owner`. This keeps a message from another
-    /// node from being forwarded to other nodes again.
-    #[cfg(feature = "remote")]
-    pub(crate) async fn publish_except(
-        &self,
-        excluded_owner: WatcherId,
-        message: M,
-    ) -> PublishReport {
-        let excluded = Identity::AdapterOf(excluded_owner);
-        self.publish_to_others(Some(excluded), message).await
-    }
-
-    #[cfg(feature = "remote")]
-    pub(crate) fn name(&self) -> &str {
-        self.shared.name.as_str()
-    }
-
-    async fn publish_to_others(&self, excluded: Option<Identity>, message: M) -> PublishReport {
         // Without this, a publish loop that never waits for a subscriber would never yield.
         consume_budget().await;
 
-        let mut report = PublishReport::default();
-        let mut waiting = Vec::new();
-        let mut to_remove = Vec::new();
-        for recipient in self.recipients() {
-            if Some(recipient.identity) == excluded {
-                continue;
-            }
-
-            match (recipient.actor.try_tell(message.clone()), recipient.on_slow) {
-                (Ok(()), _) => report.delivered += 1,
-                (Err(TrySendError::Stopped(_)), _) => to_remove.push(recipient.identity),
-                (Err(TrySendError::Full(message)), SlowSubscriber::Remove) => {
-                    self.record_missed(&recipient.actor, Some(message));
-                    to_remove.push(recipient.identity);
-                }
-                (Err(TrySendError::Full(message)), SlowSubscriber::Wait) => {
-                    waiting.push((recipient, message));
-                }
-                (Err(error), _) => {
-                    report.missed += 1;
-                    self.record_missed(&recipient.actor, error.into_message());
-                }
-            }
-        }
-
-        let sends = waiting.into_iter().map(async |(recipient, message)| {
-            let result = recipient.actor.tell(message).await;
-            (recipient, result)
-        });
-        for (recipient, result) in join_all(sends).await {
-            match result {
-                Ok(()) => report.delivered += 1,
-                Err(SendError::Stopped(_)) => to_remove.push(recipient.identity),
-                Err(error) => {
-                    report.missed += 1;
-                    self.record_missed(&recipient.actor, error.into_message());
-                }
-            }
-        }
-
-        report.removed = to_remove.len();
-        for identity in to_remove {
-            self.shared.subscribers.leave(identity);
-        }
-
-        report
+        let recipients = self.subscribers();
+        #[cfg(feature = "remote")]
+        let recipients = self.with_peers(recipients);
+        self.send_to(recipients, message).await
     }
 
-    fn recipients(&self) -> Vec<Recipient<M>> {
+    async fn send_to(&self, recipients: Vec<Recipient<M>>, message: M) -> PublishReport {
+        let mut fan_out = FanOut::start(&self.environment, recipients, || message.clone());
+        fan_out.finish().await;
+
+        for recipient in fan_out.removed {
+            if let Some(identity) = recipient.identity {
+                self.shared.subscribers.leave(identity);
+            }
+
+            #[cfg(feature = "remote")]
+            if let Destination::Outbox(outbox) = recipient.destination {
+                outbox.close();
+            }
+        }
+
+        fan_out.report
+    }
+
+    fn subscribers(&self) -> Vec<Recipient<M>> {
         let to_recipient = |identity, subscription: &Subscription<M>| Recipient {
-            identity,
-            actor: subscription.actor.clone(),
+            identity: Some(identity),
+            destination: subscription.destination.clone(),
             on_slow: subscription.on_slow,
         };
         self.shared.subscribers.collect(to_recipient)
     }
+}
 
-    fn record_missed(&self, actor: &ActorRef<M>, message: Option<M>) {
-        // Fall back to the subscriber's system if the topic's system has been dropped.
-        let environment = self
-            .environment
-            .upgrade()
-            .unwrap_or_else(|| Arc::clone(actor.inner().environment()));
+#[cfg(feature = "remote")]
+impl<M: Clone + Send + 'static> Topic<M> {
+    pub(crate) fn name(&self) -> &str {
+        self.shared.name.as_str()
+    }
 
-        environment.dead_letters.record(
-            || actor.path(),
-            std::any::type_name::<M>(),
-            DeadLetterReason::SubscriberFull,
-            message,
-        );
+    /// Also sends what is published to `peers`, which the topic keeps until it is freed.
+    pub(crate) fn share(&self, peers: Arc<dyn Peers<M>>) {
+        self.shared.peers.lock().push(peers);
+    }
+
+    /// Publishes a message from a peer, which has sent it to the other nodes itself.
+    pub(crate) async fn publish_locally(&self, message: M) {
+        consume_budget().await;
+        self.send_to(self.subscribers(), message).await;
+    }
+
+    pub(crate) fn downgrade(&self) -> WeakTopic<M> {
+        WeakTopic {
+            shared: Arc::downgrade(&self.shared),
+            environment: Weak::clone(&self.environment),
+        }
+    }
+
+    fn with_peers(&self, mut recipients: Vec<Recipient<M>>) -> Vec<Recipient<M>> {
+        let shared_with = self.shared.peers.lock().clone();
+        for peers in shared_with {
+            let outboxes = peers.outboxes().into_iter();
+            let open = outboxes.filter(|outbox| !outbox.is_closed());
+            recipients.extend(open.map(|outbox| Recipient {
+                identity: None,
+                destination: Destination::Outbox(outbox),
+                on_slow: peers.on_slow(),
+            }));
+        }
+
+        recipients
+    }
+}
+
+/// A handle that does not keep its topic in use.
+#[cfg(feature = "remote")]
+pub(crate) struct WeakTopic<M> {
+    shared: Weak<Shared<M>>,
+    environment: Weak<Environment>,
+}
+
+#[cfg(feature = "remote")]
+impl<M> WeakTopic<M> {
+    pub(crate) fn upgrade(&self) -> Option<Topic<M>> {
+        Some(Topic {
+            shared: self.shared.upgrade()?,
+            environment: Weak::clone(&self.environment),
+        })
+    }
+
+    /// Returns the address of the topic, which no other has while this handle exists.
+    pub(crate) fn address(&self) -> usize {
+        self.shared.as_ptr().addr()
     }
 }
 
@@ -279,6 +260,8 @@ impl System {
         let create = |name| Shared {
             name,
             subscribers: Roster::new(),
+            #[cfg(feature = "remote")]
+            peers: Mutex::default(),
             _message: PhantomData,
         };
 

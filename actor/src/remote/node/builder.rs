@@ -410,6 +410,7 @@ async fn start(
         },
         directory,
         registry,
+        shares: Arc::default(),
         trust_policy: builder.trust_policy,
         events,
         event_sender,

@@ -25,7 +25,7 @@ use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::future::{join_all, select};
+use futures::future::{join, join_all, select};
 use greenroom_machine::{NodeGeneration, NodeName};
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -51,6 +51,7 @@ use directory_actor::{DirectoryRegistry, PrefixResolver};
 use kept_addresses::KeptAddresses;
 use peer::LinkHandle;
 use peer_table::PeerTable;
+use sharing::ShareTable;
 
 pub use actor_spec::ActorSpec;
 pub use builder::{NodeBuilder, NodeBuilderExt};
@@ -61,7 +62,7 @@ pub use published_name::ResolveError;
 pub use reconnecting_ref::ReconnectingRef;
 pub use sharing::ShareError;
 #[cfg(test)]
-pub(super) use sharing::{SenderName, SharingMsg};
+pub(super) use sharing::protocol as sharing_protocol;
 
 /// How long a peer may take to identify itself. It allows for any round trip and TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -88,6 +89,7 @@ struct Shared {
     tls: Option<TlsIdentity>,
     directory: ActorRef<DirectoryMsg<PublishedActor>>,
     registry: Arc<Mutex<DirectoryRegistry>>,
+    shares: Arc<ShareTable>,
     /// Decides which peers may stop local actors and spawn actors of registered types.
     trust_policy: TrustFn,
     events: Topic<PeerEvent>,
@@ -273,7 +275,9 @@ impl Node {
     ///
     /// If canceled, the node still leaves.
     pub async fn leave(&self) {
-        self.shared.leave().await;
+        let shared = Arc::clone(&self.shared);
+        let leaving = async move { shared.leave().await };
+        let _ = self.shared.system.spawn_task(leaving).await;
     }
 }
 
@@ -416,8 +420,8 @@ impl Shared {
     }
 
     async fn leave(&self) {
-        self.wait_for_relays().await;
         self.forget_addresses();
+        join(self.flush_outboxes(), self.wait_for_relays()).await;
 
         let (known_peers, listener_task) = {
             let mut peers = self.peers.lock();

@@ -13,6 +13,7 @@ use tokio::time::{Instant, timeout};
 use super::actor_spec::ActorSpec;
 use super::dialer::FailureCause;
 use super::error::RemoteSpawnError;
+use super::sharing::SessionTracker;
 use super::{HANDSHAKE_TIMEOUT, Shared};
 use crate::behavior::Actor;
 use crate::refs::ActorRef;
@@ -43,6 +44,7 @@ pub(super) struct StateReporter {
     node: NodeName,
     state: watch_channel::Sender<PeerState>,
     events: Option<UnboundedSender<PeerEvent>>,
+    sharing: SessionTracker,
 }
 
 impl LinkObserver for StateReporter {
@@ -74,6 +76,8 @@ impl LinkObserver for StateReporter {
             shared.warn(self.node.as_str(), FailureCause::Refused, reason);
         }
 
+        // First, so that whoever sees the peer as connected can publish to it.
+        self.sharing.set_state(&state);
         self.state.replace(state.clone());
 
         if let Some(events) = &self.events {
@@ -115,6 +119,7 @@ impl LinkHandle {
             node: config.peer_name.clone(),
             state,
             events,
+            sharing: SessionTracker::new(&shared.shares, &config),
         };
 
         let link_handle = Self {

@@ -1,11 +1,9 @@
 //! Tests of message versioning between nodes of different releases.
 
-use std::marker::PhantomData;
 use std::sync::{Arc, Weak};
 
 use tokio::sync::mpsc::unbounded_channel;
 
-use super::references::Sink;
 use super::*;
 use crate::StopReason;
 use crate::remote::association::codec_scope::CodecScope;
@@ -17,7 +15,6 @@ use crate::remote::messages::directory_protocol::{
     DirectoryMsg, LookupFailure, SpawnFailure, Trusted,
 };
 use crate::remote::messages::remote_message::{TypeName, fingerprint};
-use crate::remote::node::{SenderName, SharingMsg};
 use crate::remote::wire::ExportId;
 use crate::remote::{RemoteLookupError, Versions};
 
@@ -321,18 +318,10 @@ async fn internal_message_encodings_match_golden_file() {
         [sender_hosted, WireRef::ReceiverHosted(export_id)],
     );
 
-    let receiver = system.spawn("sharer", || Sink::<SharingMsg<u64>>(PhantomData));
-    let join = SharingMsg::Join(
-        SenderName::default(),
-        receiver.await.expect("the actor starts"),
-    );
-    bodies.add(
-        "sharing",
-        [join, SharingMsg::Update(SenderName::default(), 7)],
-    );
-
-    let path = "src/remote/tests/golden/nodes.txt";
-    assert_eq!(bodies.text, std::fs::read_to_string(path).unwrap());
+    // The fixture ends with `greenroom/sharing@1`, which only earlier releases send.
+    let fixture = std::fs::read_to_string("src/remote/tests/golden/nodes.txt").unwrap();
+    let (current, _) = fixture.split_once("sharing ").unwrap();
+    assert_eq!(bodies.text, current);
 }
 
 /// Adds a successful reply and one reply for each ask error.

@@ -1,5 +1,6 @@
 //! Actor discovery: the receptionist, topics and lookup by path.
 
+mod group;
 mod lookup;
 mod random_restarts;
 mod receptionist;

@@ -1,30 +1,50 @@
 //! Publish/subscribe topics that are shared between nodes.
 
+use std::future::pending;
+use std::sync::Arc;
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{ShareError, SharedResource, SharingMsg, UpdatePublisher};
-use crate::behavior::Context;
+use super::error::ShareError;
+use super::protocol::Published;
+use super::share::{Ending, Exchange, Share};
+use super::table::{Started, Starting};
+use crate::behavior::{Actor, Context};
 #[cfg(feature = "testkit")]
 use crate::codec::reflection::{MessageType, StoredType};
+use crate::dead_letters::DeadLetterReason;
+use crate::discovery::outbox::Outbox;
+use crate::discovery::topic::{Peers, WeakTopic};
 use crate::discovery::{SlowSubscriber, Topic};
 use crate::failure::ActorResult;
-use crate::refs::{ActorRef, WatcherId};
+use crate::id::ActorPath;
+use crate::refs::ActorRef;
 use crate::remote::association::codec_scope::Message;
 use crate::remote::node::Node;
-use crate::sync::Mutex;
 
 impl Node {
     /// Shares `topic` with every current and future peer that shares a topic of the same name, so
     /// that subscribers receive the messages published on any of these nodes.
     ///
-    /// `slow_subscriber` sets what happens when a peer does not keep up. Messages from one
-    /// publisher reach each subscriber in order. A node does not receive messages that are
-    /// published while it is not connected.
+    /// Once this has returned, what is published reaches the connected nodes in both directions. It
+    /// waits for a silent peer for up to the default timeout. Messages from one publisher reach
+    /// each subscriber in order. A node does not receive what is published while it is lost.
+    ///
+    /// Each peer has a queue of 1,024 messages, and `slow_subscriber` applies when that is full. A
+    /// peer that is [removed](SlowSubscriber::Remove) gets nothing more until it is lost and
+    /// returns. Sharing the topic again changes nothing.
+    ///
+    /// The sharing ends when the topic is freed, so a node without subscribers must keep a handle.
     ///
     /// # Errors
     ///
-    /// Returns [`ShareError`] if the system has reached its limit on names or is shutting down.
+    /// Returns [`ShareError`] if the system is shutting down, or if the node shares a topic of this
+    /// name with another message type.
+    ///
+    /// # Cancel safety
+    ///
+    /// If canceled while it waits for the peers, the topic is still shared.
     pub async fn share_topic<M>(
         &self,
         topic: &Topic<M>,
@@ -39,51 +59,114 @@ impl Node {
             self.note_message_type(MessageType::new(&name, StoredType::of::<M>()));
         }
 
+        let started = self.start_topic(topic, slow_subscriber)?;
+        started.wait().await;
+        Ok(())
+    }
+
+    fn start_topic<M: Message + Clone>(
+        &self,
+        topic: &Topic<M>,
+        on_slow: SlowSubscriber,
+    ) -> Result<Started, ShareError> {
         let name = format!("greenroom/topic/{}", topic.name());
-        let resource = SharedTopic {
-            topic: topic.clone(),
-            slow_subscriber,
-            publisher_id: Mutex::default(),
+        let weak_topic = Arc::new(topic.downgrade());
+        let subject = weak_topic.address();
+        if let Some(started) = self.shared.shares.find(&name, subject)? {
+            return Ok(started);
+        }
+
+        let system = &self.shared.system;
+        let environment = Arc::clone(system.environment());
+        let inbox_name = format!("sharing-{}", environment.next_id().as_u64());
+        let make_inbox = move || Inbox(Arc::clone(&weak_topic));
+        let inbox = system.spawn(inbox_name, make_inbox).start()?;
+
+        let receiver = inbox.clone();
+        let topic_name = topic.name().to_owned();
+        let new_exchange = move |peer: &str| TopicExchange {
+            inbox: receiver.clone(),
+            outbox: Outbox::unopened(&environment, ActorPath::root(peer).child(&topic_name)),
         };
 
-        self.start_sharing(name, slow_subscriber, resource).await
+        let share = Share::new(self, name, inbox.to_any_actor(), new_exchange);
+        let shared_topic = Arc::new(SharedTopic {
+            share: Arc::clone(&share),
+            inbox,
+            on_slow,
+        });
+        share.start(self, subject, &|| {
+            topic.share(Arc::clone(&shared_topic) as _)
+        })
     }
 }
 
-struct SharedTopic<M> {
-    topic: Topic<M>,
-    slow_subscriber: SlowSubscriber,
-    /// The ID of the subscriber that forwards this topic's messages to peers. Messages from peers
-    /// skip it, so that they are not echoed back.
-    publisher_id: Mutex<Option<WatcherId>>,
+/// What a topic holds for as long as it is shared.
+struct SharedTopic<M: Message> {
+    share: Arc<Share<TopicExchange<M>>>,
+    inbox: ActorRef<Published<M>>,
+    on_slow: SlowSubscriber,
 }
 
-impl<M: Message + Clone> SharedResource for SharedTopic<M> {
-    type Event = M;
-    type Update = M;
+impl<M: Message> Peers<M> for SharedTopic<M> {
+    fn outboxes(&self) -> Vec<Arc<Outbox<M>>> {
+        self.share.collect(|exchange| Arc::clone(&exchange.outbox))
+    }
 
-    fn subscribe_local(&self, ctx: &mut Context<UpdatePublisher<Self>>) -> ActorResult {
-        let myself = ctx.myself();
-        let publisher_id = WatcherId::new(myself.inner().environment(), myself.id());
-        *self.publisher_id.lock() = Some(publisher_id);
-        self.topic
-            .subscribe_as(ctx, self.slow_subscriber, |message| message)?;
+    fn on_slow(&self) -> SlowSubscriber {
+        self.on_slow
+    }
+}
+
+impl<M: Message> Drop for SharedTopic<M> {
+    fn drop(&mut self) {
+        self.inbox.stop();
+    }
+}
+
+struct TopicExchange<M> {
+    inbox: ActorRef<Published<M>>,
+    outbox: Arc<Outbox<M>>,
+}
+
+impl<M: Message> Exchange for TopicExchange<M> {
+    type Update = Published<M>;
+
+    fn receiver(&self) -> &ActorRef<Published<M>> {
+        &self.inbox
+    }
+
+    async fn run(&self, peer: &ActorRef<Published<M>>, starting: Option<Starting>) {
+        self.outbox.open(&peer.adapt(Published));
+        drop(starting);
+        pending().await
+    }
+
+    fn end(&self, ending: Ending) {
+        match ending {
+            Ending::Declined => self.outbox.abandon(None),
+            Ending::Unanswered => self.outbox.abandon(Some(&DeadLetterReason::Unreachable)),
+            Ending::Finished => self.outbox.close(),
+        }
+    }
+}
+
+/// The actor that publishes the messages of all peers to the subscribers on this node.
+struct Inbox<M>(Arc<WeakTopic<M>>);
+
+impl<M: Message + Clone> Actor for Inbox<M> {
+    type Msg = Published<M>;
+
+    async fn handle(&mut self, published: Published<M>, _: &mut Context<Self>) -> ActorResult {
+        // A topic that was freed has no subscribers.
+        if let Some(topic) = self.0.upgrade() {
+            topic.publish_locally(published.0).await;
+        }
 
         Ok(())
     }
 
-    fn update_for(&self, message: M) -> Option<M> {
-        Some(message)
+    fn is_traced(_: &Self::Msg) -> bool {
+        false
     }
-
-    fn send_initial_state(&self, _: &ActorRef<SharingMsg<M>>) {}
-
-    async fn apply_update(&self, _: String, message: M) {
-        let publisher_id = *self.publisher_id.lock();
-        if let Some(publisher_id) = publisher_id {
-            self.topic.publish_except(publisher_id, message).await;
-        }
-    }
-
-    fn remove_peer(&self, _: &str) {}
 }
