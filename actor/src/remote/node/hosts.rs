@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::Shared;
+use super::{Peer, Shared};
 use crate::remote::association::forwarding::Forwarding;
 use crate::remote::association::forwarding::introductions::{Host, Process};
 use crate::remote::link::peer_state::PeerState;
@@ -45,13 +45,16 @@ impl Shared {
 
         for address in host.addresses() {
             // Another generation of the host may be connected, which no address changes.
-            let peer = self.peer(name);
-            if peer.is_some_and(|peer| peer.state() == PeerState::Connected) {
+            let known = self.peer(name).map(|peer| peer.state());
+            if known == Some(PeerState::Connected) {
                 return;
             }
 
-            if let Ok(targets) = self.resolve(address).await {
-                let _ = self.connect(targets, Some(name)).await;
+            if let Ok(targets) = self.resolve(address).await
+                && let Ok(peer) = self.connect(targets, Some(name)).await
+                && known.is_none()
+            {
+                self.system.spawn_task(retire_when_lost(peer));
             }
         }
     }
@@ -73,5 +76,16 @@ impl Shared {
             }
         };
         let _ = timeout(RELAY_TIMEOUT, drained).await;
+    }
+}
+
+/// Ends the redials of a peer that was dialed only for references, which are dead once it is lost.
+async fn retire_when_lost(mut peer: Peer) {
+    loop {
+        peer.retire_if_lost();
+
+        if peer.main.state.changed().await.is_err() {
+            return;
+        }
     }
 }

@@ -18,7 +18,6 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::{ConnectError, Node, Peer, Shared};
-use crate::remote::association::command::LinkCommand;
 use crate::remote::link::peer_state::PeerState;
 use crate::sync::Mutex;
 
@@ -205,23 +204,10 @@ impl Redialer {
         // This precedes the next await, so that `disconnect` finds the peer.
         let previous = std::mem::replace(&mut *self.peer.lock(), peer.clone());
         if previous.name != peer.name {
-            retire(&previous);
+            // Another node has its address.
+            previous.retire_if_lost();
         }
 
         node.finish_handshake(peer, &target).await.map(drop)
-    }
-}
-
-/// Marks a lost peer as down, because another node has its address. Its link would otherwise dial
-/// that address for as long as this node runs.
-fn retire(peer: &Peer) {
-    let association = &peer.main.association;
-    let instance = association.peer_instance.lock().clone();
-
-    if let Some(instance) = instance
-        && peer.state() == PeerState::Lost
-    {
-        // A link that has already ended needs no action.
-        let _ = association.send_command(LinkCommand::MarkDown(instance.generation));
     }
 }

@@ -192,6 +192,20 @@ impl Peer {
         self.main.leave(started_at.elapsed()).await;
     }
 
+    /// Marks the peer as down if it is lost. Its link would otherwise dial it for as long as this
+    /// node runs.
+    pub(super) fn retire_if_lost(&self) {
+        let association = &self.main.association;
+        let instance = association.peer_instance.lock().clone();
+
+        if let Some(instance) = instance
+            && self.state() == PeerState::Lost
+        {
+            // A link that has already ended needs no action.
+            let _ = association.send_command(LinkCommand::MarkDown(instance.generation));
+        }
+    }
+
     /// Returns the peer's node name.
     #[must_use]
     pub fn name(&self) -> &str {

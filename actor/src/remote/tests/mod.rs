@@ -2,6 +2,7 @@
 
 mod addresses;
 mod duplicates;
+mod grants;
 mod limits;
 mod location_transparency;
 mod malicious_peer;

@@ -336,3 +336,17 @@ fn host_is_not_dialed_after_its_references_are_dropped() {
         assert_eq!(*bytes_sent.lock(), 0);
     });
 }
+
+#[test]
+fn host_that_has_crashed_is_forgotten() {
+    with_chain(async |cluster, chain| {
+        let player = chain.lobby.player().await.unwrap();
+        sleep(secs(1)).await;
+        assert_eq!(chain.holder.peers().len(), 2);
+
+        cluster.kill("host");
+        assert!(matches!(player.terminated().await, StopReason::NodeLost));
+        sleep(Duration::from_mins(15)).await;
+        assert_eq!(chain.holder.peers().len(), 1);
+    });
+}

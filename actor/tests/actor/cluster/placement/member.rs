@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use greenroom::Group;
 use greenroom::prelude::*;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,14 @@ pub(super) enum Op {
     Watch,
     /// Adds the reference to those that the member knows from the next round on.
     Keep,
+    /// Adds the subject to a group when the round ends.
+    Join(String),
+    /// Removes it from a group when the round ends.
+    Leave(String),
+    /// Lists a group, and sends this many numbered messages to all its members.
+    Broadcast(String, u32),
+    /// Publishes this many numbered messages to the topic.
+    Publish(u32),
     /// Sends the reference to another member, which continues with `then`.
     Pass {
         to: Index,
@@ -36,11 +45,18 @@ pub(super) enum Op {
     },
 }
 
+pub(super) const TOPIC: &str = "news";
+
+/// The sender of a published message, and its number.
+pub(super) type News = (Index, u32);
+
 /// What a member has observed. The order between senders is open, so it is not recorded.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Observations {
     /// The notes of each sender in their order, and then its termination if it is watched.
     pub(super) from: BTreeMap<Index, Vec<String>>,
+    /// The numbers that each sender has sent to a group or the topic, in their order.
+    pub(super) channels: BTreeMap<(Index, String), Vec<u32>>,
     /// Everything else, with the number of occurrences.
     pub(super) events: BTreeMap<String, usize>,
 }
@@ -56,6 +72,10 @@ pub(super) struct Member {
     watched: BTreeMap<Index, ActorRef<MemberMsg>>,
     /// The number of notes that it has sent to each member.
     sent: BTreeMap<Index, u32>,
+    /// The same for each group, and for the topic.
+    announced: BTreeMap<String, u32>,
+    joining: Vec<(Group<MemberMsg>, ActorRef<MemberMsg>)>,
+    leaving: Vec<(Group<MemberMsg>, ActorRef<MemberMsg>)>,
     log: Log,
 }
 
@@ -68,6 +88,9 @@ impl Member {
             kept: BTreeMap::new(),
             watched: BTreeMap::new(),
             sent: BTreeMap::new(),
+            announced: BTreeMap::new(),
+            joining: Vec::new(),
+            leaving: Vec::new(),
             log: Arc::clone(log),
         }
     }
@@ -119,6 +142,21 @@ impl Member {
                     self.watched.insert(subject, actor.clone());
                 }
                 Op::Keep => drop(self.kept.insert(subject, actor.clone())),
+                Op::Join(name) => self
+                    .joining
+                    .push((ctx.system().group(name)?, actor.clone())),
+                Op::Leave(name) => self
+                    .leaving
+                    .push((ctx.system().group(name)?, actor.clone())),
+                Op::Broadcast(name, count) => {
+                    self.broadcast(&ctx.system().group(name)?, count).await;
+                }
+                Op::Publish(count) => {
+                    let topic = ctx.system().topic::<News>(TOPIC)?;
+                    for _ in 0..count {
+                        topic.publish((self.index, self.next_number(TOPIC))).await;
+                    }
+                }
                 Op::Pass { to, then } => {
                     let passed = self.known[&to].meet(subject, actor.clone(), then);
                     passed.timeout(PATIENCE).await?;
@@ -127,6 +165,28 @@ impl Member {
         }
 
         Ok(())
+    }
+
+    fn next_number(&mut self, channel: &str) -> u32 {
+        let number = self.announced.entry(channel.to_owned()).or_default();
+        *number += 1;
+        *number
+    }
+
+    async fn broadcast(&mut self, group: &Group<MemberMsg>, count: u32) {
+        let (name, members) = (group.name(), group.members());
+        let known: Vec<_> = self
+            .known
+            .iter()
+            .filter_map(|(index, known)| members.contains(known).then_some(*index))
+            .collect();
+        self.recorder()(format!("{name} has {}, with {known:?}", members.len()));
+
+        for _ in 0..count {
+            let (sender, number) = (self.index, self.next_number(name));
+            let message = || MemberMsg::Hear(sender, name.to_owned(), number);
+            group.broadcast(message).await;
+        }
     }
 
     async fn send_notes(
@@ -159,6 +219,13 @@ impl Member {
         if !self.delay.is_zero() {
             sleep(self.delay).await;
         }
+    }
+
+    #[message]
+    fn hear(&self, sender: Index, channel: String, number: u32) {
+        let mut log = self.log.lock();
+        let channels = &mut log.entry(self.index).or_default().channels;
+        channels.entry((sender, channel)).or_default().push(number);
     }
 
     #[message]
@@ -210,6 +277,13 @@ impl Member {
 
     #[message]
     fn end_round(&mut self, forget: Vec<Index>) {
+        for (group, actor) in self.joining.drain(..) {
+            group.join(&actor);
+        }
+        for (group, actor) in self.leaving.drain(..) {
+            group.leave(&actor);
+        }
+
         self.known.append(&mut self.kept);
         self.known.retain(|index, _| !forget.contains(index));
     }

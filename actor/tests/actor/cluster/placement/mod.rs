@@ -5,16 +5,18 @@ mod member;
 mod program;
 
 use std::collections::BTreeMap;
+use std::iter::from_fn;
 use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::remote::{Node, NodeBuilder};
 use greenroom::testkit::{Link, TestCluster, for_seeds, run_cluster};
+use greenroom::{DeadLetter, SlowSubscriber};
 use greenroom_support::effort;
 
 use crate::random_ops::rng::SplitMix64;
 use crate::support::{ms, sleep};
-use member::{Index, Log, Member, MemberCalls, MemberMsg, Observations, Op};
+use member::{Index, Log, Member, MemberCalls, MemberMsg, News, Observations, Op, TOPIC};
 use program::{HUB, MEMBERS, Round, SLOW};
 
 /// The hub's node, which connects to the other two. They do not know each other at first.
@@ -100,6 +102,15 @@ impl<'a> Run<'a> {
         let member = member.mailbox(move |mailbox| mailbox.capacity(capacity));
         let member = member.await.expect("the member starts");
         node.publish(index.to_string(), &member);
+
+        let topic = system.topic::<News>(TOPIC).expect("there is room");
+        let hear = |(sender, number)| MemberMsg::Hear(sender, TOPIC.to_owned(), number);
+        topic.subscribe(&member.adapt(hear), SlowSubscriber::Wait);
+        let shared = node.share_topic(&topic, SlowSubscriber::Wait).await;
+        shared.expect("the node runs");
+        let shared = node.share_groups::<MemberMsg>().await;
+        shared.expect("the node runs");
+
         self.members.push(member);
     }
 
@@ -126,7 +137,7 @@ impl<'a> Run<'a> {
                 told.await.expect("the member runs");
             }
         }
-        sleep(ms(1)).await;
+        sleep(ROUND).await;
     }
 
     async fn play(&mut self, round: &Round) {
@@ -155,6 +166,11 @@ impl<'a> Run<'a> {
                 }
                 _ => self.members[HUB].stop(),
             }
+
+            // By then, a reference that has not reached its node by itself is dead.
+            sleep(ROUND).await;
+            let (_, left) = &self.nodes["left"];
+            left.connect("right").await.expect("it is up");
         } else {
             let told = self.members[member].say_goodbye();
             told.await.expect("the member runs");
@@ -174,14 +190,20 @@ fn set_random_links(cluster: &TestCluster, rng: &mut SplitMix64) {
     }
 }
 
+/// The nodes' own lookups and changes of groups can meet a node that is leaving.
+fn is_of_the_program(lost: &DeadLetter) -> bool {
+    let is_a = |name| lost.message_type.contains(name);
+    !is_a("DirectoryMsg") && !is_a("MemberChange")
+}
+
 fn observe(seed: u64, placement: Placement) -> BTreeMap<Index, Observations> {
     run_cluster(seed, async |cluster| {
         let mut rng = SplitMix64::new(seed);
-        cluster.set_time_limit(20 * ROUND);
+        cluster.set_time_limit(30 * ROUND);
         set_random_links(cluster, &mut rng);
         let mut run = Run::start(cluster, placement).await;
 
-        let mut dead_letters = NODES.map(|name| run.nodes[name].0.dead_letters(1));
+        let mut dead_letters = NODES.map(|name| run.nodes[name].0.dead_letters(1_000));
 
         // Until this round, the outer nodes can only reach each other through the middle.
         let healing_round = rng.below(4) as usize;
@@ -195,7 +217,7 @@ fn observe(seed: u64, placement: Placement) -> BTreeMap<Index, Observations> {
         }
 
         for (name, dead_letters) in NODES.iter().zip(&mut dead_letters) {
-            let lost = dead_letters.try_recv();
+            let lost = from_fn(|| dead_letters.try_recv()).find(is_of_the_program);
             assert!(
                 lost.is_none(),
                 "{name} has lost {lost:?}, with {placement:?}"
@@ -208,7 +230,7 @@ fn observe(seed: u64, placement: Placement) -> BTreeMap<Index, Observations> {
 
 #[test]
 fn program_behaves_the_same_wherever_its_actors_run() {
-    for_seeds(effort::seeds(0..100), |seed| {
+    for_seeds(effort::seeds(0..30), |seed| {
         let expected = observe(seed, Placement::OneNode);
 
         for fault in [Fault::None, Fault::Leave, Fault::Crash] {

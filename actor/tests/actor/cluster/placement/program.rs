@@ -17,6 +17,13 @@ pub(super) const HUB: Index = 0;
 /// mailboxes can form.
 pub(super) const SLOW: [Index; 2] = [6, 7];
 
+/// The round after which the hub ends. From then on, the other nodes are connected to each other,
+/// which topics and groups need.
+const LAST_ROUND_OF_HUB: usize = 2;
+
+/// The only round in which members leave groups. None joins then, so that the two do not race.
+const ROUND_OF_LEAVING: usize = 4;
+
 const ROUNDS: usize = 6;
 const MAX_HOPS: usize = 3;
 
@@ -32,6 +39,7 @@ pub(super) struct Round {
 
 struct Generator {
     rng: SplitMix64,
+    round: usize,
     known: Vec<BTreeSet<Index>>,
     kept: Vec<BTreeSet<Index>>,
 }
@@ -42,6 +50,7 @@ pub(super) fn generate(seed: u64) -> Vec<Round> {
 
     let mut generator = Generator {
         rng: SplitMix64::new(seed),
+        round: 0,
         known,
         kept: vec![BTreeSet::new(); MEMBERS],
     };
@@ -65,6 +74,8 @@ impl Generator {
     }
 
     fn round(&mut self, number: usize) -> Round {
+        self.round = number;
+
         let mut starts = Vec::new();
         for _ in 0..8 {
             let member = if number == 0 {
@@ -79,7 +90,7 @@ impl Generator {
 
         // The hub ends halfway, so that the others depend on what it has passed on.
         let ending = match number {
-            2 => Some(HUB),
+            LAST_ROUND_OF_HUB => Some(HUB),
             4 => Some(1 + self.below(SLOW[0] - 1)),
             _ => None,
         };
@@ -118,7 +129,10 @@ impl Generator {
     }
 
     fn op(&mut self, member: Index, subject: Index, hops: usize) -> Option<Op> {
-        Some(match self.below(12) {
+        let group = format!("room:{}", self.below(2));
+        let is_connected = self.round > LAST_ROUND_OF_HUB;
+
+        Some(match self.below(16) {
             0..3 => Op::Tell {
                 count: 1 + self.below(50) as u32,
                 pause: ms(self.below(3) as u64 * 10),
@@ -130,6 +144,10 @@ impl Generator {
                 self.kept[member].insert(subject);
                 Op::Keep
             }
+            8 | 9 if self.round == ROUND_OF_LEAVING => Op::Leave(group),
+            8 | 9 => Op::Join(group),
+            10 if is_connected => Op::Broadcast(group, 1 + self.below(50) as u32),
+            11 if is_connected => Op::Publish(1 + self.below(50) as u32),
             _ => {
                 let to = self.pick_sender(member)?;
                 let then = self.ops(to, subject, hops.checked_sub(1)?);
