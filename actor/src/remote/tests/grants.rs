@@ -1,5 +1,7 @@
 //! Tests of what a peer can do with the grant of a reference, and without one.
 
+use std::sync::Arc;
+
 use super::*;
 use crate::remote::association::forwarding::grants::GrantKey;
 use crate::remote::association::forwarding::introductions::Origin;
