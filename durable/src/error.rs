@@ -15,7 +15,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CommandError {
-    /// The key or the request ID is invalid, or the command cannot be encoded. It was not sent.
+    /// The key or the request ID is invalid, or the command cannot be encoded or has over 4 MB. It
+    /// was not sent.
     #[error("invalid command: {0}")]
     Invalid(#[source] CodecError),
     /// The entity has handled another command with the same request ID. This one had no effect.

@@ -17,6 +17,10 @@ use crate::store::task_records::StoredTask;
 /// The timeout of a request, which is the same as for an ask.
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The most bytes of an encoded command or reply. It is below the limit of a remote message, so
+/// that a call works alike from every node.
+pub(crate) const MAX_PAYLOAD_SIZE: usize = 4_000_000;
+
 /// The target of the `TRACE` events for commands, tasks and steps.
 pub(crate) const TARGET: &str = "greenroom::handlers";
 

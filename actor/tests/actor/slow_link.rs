@@ -24,17 +24,21 @@ impl Archive {
 /// Starts a relay that passes data to `server` slowly, and buffers little. Returns its address, and
 /// the number of bytes that it has passed.
 fn start_relay(server: SocketAddr) -> (SocketAddr, Arc<AtomicUsize>) {
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.set_recv_buffer_size(64 << 10).unwrap();
-    socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-    let listener = socket.listen(8).unwrap();
-    let address = listener.local_addr().unwrap();
+    let socket = TcpSocket::new_v4().expect("socket opens");
+    socket
+        .set_recv_buffer_size(64 << 10)
+        .expect("option is supported");
+    socket
+        .bind((Ipv4Addr::LOCALHOST, 0).into())
+        .expect("port is free");
+    let listener = socket.listen(8).expect("socket listens");
+    let address = listener.local_addr().expect("socket is bound");
     let passed = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&passed);
 
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            let server = TcpStream::connect(server).await.unwrap();
+            let server = TcpStream::connect(server).await.expect("server listens");
             tokio::spawn(relay(client, server, Arc::clone(&counter)));
         }
     });
@@ -43,8 +47,8 @@ fn start_relay(server: SocketAddr) -> (SocketAddr, Arc<AtomicUsize>) {
 }
 
 async fn relay(mut client: TcpStream, mut server: TcpStream, passed: Arc<AtomicUsize>) {
-    client.set_nodelay(true).unwrap();
-    server.set_nodelay(true).unwrap();
+    client.set_nodelay(true).expect("option is supported");
+    server.set_nodelay(true).expect("option is supported");
     let (mut from_client, mut to_client) = client.split();
     let (mut from_server, mut to_server) = server.split();
 

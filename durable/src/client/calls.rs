@@ -25,10 +25,12 @@ use crate::runtime::EntityRuntime;
 use crate::runtime::gate::Demand;
 use crate::runtime::registered::MigrateReply;
 use crate::runtime::resend::{Attempt, Target};
+use crate::sagas::check_size;
 use crate::schedule::millis;
 use crate::store::records::{StepOutcome, decode};
 use crate::wire::{
-    Command, DEFAULT_TIMEOUT, Identity, MAX_RESIDENT_TIMEOUT, Request, StepAction, StepId,
+    Command, DEFAULT_TIMEOUT, Identity, MAX_PAYLOAD_SIZE, MAX_RESIDENT_TIMEOUT, Request,
+    StepAction, StepId,
 };
 
 /// With the key of an entity, it fits into a key of the store.
@@ -190,8 +192,14 @@ impl<E: DurableEntity> CommandTarget<E> for &EntityRef<E> {
 
     fn call_command<R>(self, command: E::Command) -> Call<R> {
         let payload = codec::encode_unverified(E::COMMAND_VERSION, &command);
-        self.call_with_payload(E::describe(&command), payload)
+        self.call_with_payload(E::describe(&command), payload.and_then(within_limit))
     }
+}
+
+/// Fails if `payload` could not be sent to another node, even if its entity runs on this one.
+fn within_limit(payload: Vec<u8>) -> Result<Vec<u8>, CodecError> {
+    check_size("a command", payload.len(), MAX_PAYLOAD_SIZE)?;
+    Ok(payload)
 }
 
 impl<R> Call<R> {
@@ -242,6 +250,11 @@ impl StepCall {
     pub(crate) fn target(&self) -> Option<(&'static str, Option<&str>)> {
         let unsent = self.unsent.as_ref()?;
         Some((unsent.entity_type, unsent.target.key.as_deref().ok()))
+    }
+
+    /// Returns why the command cannot be sent, if it is too large or cannot be encoded.
+    pub(crate) fn command_error(&self) -> Option<&CodecError> {
+        self.unsent.as_ref()?.payload.as_ref().err()
     }
 
     /// Returns the encoded command, or nothing if it is invalid.

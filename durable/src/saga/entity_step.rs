@@ -63,7 +63,8 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     ///
     /// - A `Failure` or a panic of the handler is no reply, so the step is retried.
     /// - A closure can return a [`StepError`] instead of a call, to refuse or to be retried. A call
-    ///   to another entity than the one that it gets is an error.
+    ///   to another entity than the one that it gets is an error. A command that is too large or
+    ///   cannot be encoded refuses the step.
     /// - While the entity is overloaded, the step waits, and uses up no attempts.
     /// - The entity keeps the outcome of the step until the saga has finished, even if that takes
     ///   months or the entity is deleted. The outcome is removed within
@@ -169,10 +170,15 @@ fn call_fn<I: 'static, E: DurableEntity, R, C: Into<Result<Call<R>, StepError>>>
     })
 }
 
-/// Returns `call` if it is to the step's entity, and otherwise the `empty` call to that entity.
+/// Returns `call` if it can be sent to the step's entity, and otherwise the `empty` call to that
+/// entity.
 fn checked(call: Result<StepCall, StepError>, empty: StepCall) -> (StepCall, Option<StepError>) {
     let error = match call {
-        Ok(call) if call.target() == empty.target() => return (call, None),
+        Ok(call) if call.target() == empty.target() => match call.command_error() {
+            None => return (call, None),
+            // No retry would help, and without a call the step could not even be resolved.
+            Some(error) => StepError::refused(CommandError::Invalid(error.clone())),
+        },
         // Another entity does not know the step, and would skip its compensation.
         Ok(_) => StepError::refused(
             "the closure of the step has called another entity than the one that it gets; give \

@@ -36,6 +36,13 @@ use crate::replicated_log::ReplicatedLog;
 const CONFLICT_BACKOFF: RangeInclusive<Duration> =
     Duration::from_millis(1)..=Duration::from_millis(200);
 
+/// The most bytes of a transaction's operations for one participant. They travel in one remote
+/// message, whose limit of 4 MiB also has to hold the names of the other participants.
+const MAX_OPERATIONS_SIZE: usize = 4_000_000;
+
+/// The most bytes that the length of an operation takes in that message.
+const LENGTH_PREFIX_SIZE: usize = 4;
+
 /// The coordinators of this system. One that is sent a `Reply` stops taking transactions, and
 /// replies once it has finished those that it has.
 static LOCAL_COORDINATORS: ServiceKey<Reply<()>> = ServiceKey::new("greenroom/local-coordinators");
@@ -90,7 +97,8 @@ pub enum TransactionError {
     /// at all participants or at none, but the outcome is unknown.
     #[error("transaction outcome unknown: no response from the coordinator or sole participant")]
     Unknown,
-    /// An operation cannot be encoded and decoded again. The transaction was not started.
+    /// An operation cannot be encoded and decoded again, or those for one participant have over
+    /// 4 MB. The transaction was not started.
     #[error("transaction not started: invalid operation: {0}")]
     Encode(#[from] CodecError),
     /// A participant name is invalid. The transaction was not started.
@@ -284,6 +292,8 @@ impl<'a> Transaction<'a> {
     /// Adds `operation` for `participant`. A participant executes its operations in the order in
     /// which they were enlisted. The participants take their turns in the order of their names, so
     /// transactions cannot deadlock across them.
+    ///
+    /// The operations for one participant can have up to 4 MB together, wherever it runs.
     pub fn enlist<W: Serialize + DeserializeOwned>(
         mut self,
         participant: &ParticipantKey<W>,
@@ -333,8 +343,9 @@ impl<'a> Transaction<'a> {
                 ..
             } = self.coordinator;
 
-            for name in self.operations.keys() {
+            for (name, operations) in &self.operations {
                 validate_name(name)?;
+                check_size(name, operations)?;
             }
 
             if let Some(error) = self.error {
@@ -368,6 +379,22 @@ impl<'a> Transaction<'a> {
             }
         })
     }
+}
+
+/// Fails if `operations` could not be sent to another node, even if `participant` runs on this one.
+fn check_size(participant: &str, operations: &EncodedOperations) -> Result<(), CodecError> {
+    let size: usize = operations
+        .iter()
+        .map(|operation| LENGTH_PREFIX_SIZE + operation.len())
+        .sum();
+    if size <= MAX_OPERATIONS_SIZE {
+        return Ok(());
+    }
+
+    Err(CodecError::new(format!(
+        "the operations for participant {participant} take {size} bytes, but the limit is \
+         {MAX_OPERATIONS_SIZE}; store large data elsewhere and pass a reference"
+    )))
 }
 
 impl fmt::Debug for Coordinator {

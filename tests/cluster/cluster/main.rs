@@ -27,3 +27,4 @@ mod sagas;
 mod sharding;
 mod shop;
 mod simulator;
+mod size_limits;

@@ -68,7 +68,7 @@ impl Node {
         let targets = self.shared.resolve(&address).await?;
         let peer = self.shared.connect(targets, None).await?;
 
-        self.shared.keep_address(address, &peer);
+        self.shared.keep_address(&address, &peer);
         Ok(peer)
     }
 

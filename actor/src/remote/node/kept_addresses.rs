@@ -100,17 +100,17 @@ impl Node {
 
 impl Shared {
     /// Dials `address` again whenever `peer`, which has answered there, or a successor is gone.
-    pub(super) fn keep_address(self: &Arc<Self>, address: String, peer: &Peer) {
+    pub(super) fn keep_address(self: &Arc<Self>, address: &str, peer: &Peer) {
         let peer = Arc::new(Mutex::new(peer.clone()));
         let redialer = Redialer {
             node: Arc::downgrade(self),
-            address: address.clone(),
+            address: address.to_owned(),
             peer: Arc::clone(&peer),
             rng: ChaCha8Rng::seed_from_u64(self.system.random()),
         };
 
         let kept = KeptAddress {
-            address: address.clone(),
+            address: address.to_owned(),
             peer,
             task: self.system.spawn_task(redialer.run()),
         };

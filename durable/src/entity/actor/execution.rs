@@ -11,10 +11,7 @@ use crate::entity::definition::Output;
 use crate::shard::commit::Commit;
 use crate::shard::state::AwaitedWrite;
 use crate::store::records::Body;
-use crate::wire::Refusal;
-
-/// Below the limit of a remote message, so that a call works alike from every node.
-const MAX_REPLY_SIZE: usize = 4_000_000;
+use crate::wire::{MAX_PAYLOAD_SIZE, Refusal};
 
 impl EntityActor {
     /// Runs a handler and commits its changes. `finish` adds to the commit, or prevents it. If the
@@ -70,9 +67,9 @@ impl EntityActor {
 
         let is_rejected = result.is_ok() && !is_accepted;
         let result = match result {
-            Ok(output) if output.reply.len() > MAX_REPLY_SIZE => {
+            Ok(output) if output.reply.len() > MAX_PAYLOAD_SIZE => {
                 Err(Refusal::failed(format_args!(
-                    "the reply takes {} bytes, but the limit is {MAX_REPLY_SIZE}; send less",
+                    "the reply takes {} bytes, but the limit is {MAX_PAYLOAD_SIZE}; send less",
                     output.reply.len()
                 )))
             }
