@@ -103,20 +103,28 @@ struct SharedGroups {
 impl SharedGroups {
     fn start() -> Self {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = runtime.enable_time().start_paused(true).build().unwrap();
+        let runtime = runtime
+            .enable_time()
+            .start_paused(true)
+            .build()
+            .expect("runtime builds");
 
         let network = MemoryNetwork::default();
         let start = async |name: &str| {
             let system = System::new(name);
             let node = Node::builder(name, name).with_network(&network);
-            let node = node.start(&system).await.unwrap();
-            node.share_groups::<PlayerMsg>().await.unwrap();
+            let node = node.start(&system).await.expect("node starts");
+            node.share_groups::<PlayerMsg>()
+                .await
+                .expect("sharing starts");
             (system, node)
         };
 
         let (north, node) = runtime.block_on(start("north"));
         let (south, _) = runtime.block_on(start("south"));
-        runtime.block_on(node.connect("south")).unwrap();
+        runtime
+            .block_on(node.connect("south"))
+            .expect("peer is reachable");
         Self {
             runtime,
             north,
@@ -126,7 +134,7 @@ impl SharedGroups {
 
     fn spawn_player(&self) -> ActorRef<PlayerMsg> {
         let spawned = async { self.north.spawn_value(Player).await };
-        self.runtime.block_on(spawned).unwrap()
+        self.runtime.block_on(spawned).expect("actor starts")
     }
 
     fn settle(&self) {

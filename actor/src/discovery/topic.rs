@@ -2,6 +2,8 @@
 
 use std::fmt;
 use std::marker::PhantomData;
+#[cfg(feature = "remote")]
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use thiserror::Error;
@@ -44,6 +46,9 @@ pub(crate) trait Peers<M>: Send + Sync {
     fn outboxes(&self) -> Vec<Arc<Outbox<M>>>;
 
     fn on_slow(&self) -> SlowSubscriber;
+
+    /// Reports that `topic` is freed without ever having had a subscriber or a message.
+    fn report_unused(&self, topic: &str);
 }
 
 struct Shared<M> {
@@ -52,7 +57,22 @@ struct Shared<M> {
     /// One entry for each node of this system that shares the topic.
     #[cfg(feature = "remote")]
     peers: Mutex<Vec<Arc<dyn Peers<M>>>>,
+    /// Whether the topic has ever had a subscriber, or a message from this node.
+    #[cfg(feature = "remote")]
+    was_used: AtomicBool,
     _message: PhantomData<ActorRef<M>>,
+}
+
+#[cfg(feature = "remote")]
+impl<M> Drop for Shared<M> {
+    fn drop(&mut self) {
+        if !*self.was_used.get_mut() {
+            let shared_with = std::mem::take(&mut *self.peers.lock());
+            for peers in shared_with {
+                peers.report_unused(self.name.as_str());
+            }
+        }
+    }
 }
 
 /// A handle to a publish/subscribe topic. See [`System::topic`].
@@ -95,6 +115,9 @@ impl<M: Clone + Send + 'static> Topic<M> {
     }
 
     fn add(&self, identity: Identity, actor: &ActorRef<M>, on_slow: SlowSubscriber) {
+        #[cfg(feature = "remote")]
+        self.shared.was_used.store(true, Ordering::Relaxed);
+
         let subscribers = &self.shared.subscribers;
         let destination_of = |current: &Subscription<M>| current.destination.clone();
         let subscription = Box::new(Subscription {
@@ -193,6 +216,8 @@ impl<M: Clone + Send + 'static> Topic<M> {
     fn with_peers(&self, mut recipients: Vec<Recipient<M>>) -> Vec<Recipient<M>> {
         let shared_with = self.shared.peers.lock().clone();
         for peers in shared_with {
+            self.shared.was_used.store(true, Ordering::Relaxed);
+
             let outboxes = peers.outboxes().into_iter();
             let open = outboxes.filter(|outbox| !outbox.is_closed());
             recipients.extend(open.map(|outbox| Recipient {
@@ -262,6 +287,8 @@ impl System {
             subscribers: Roster::new(),
             #[cfg(feature = "remote")]
             peers: Mutex::default(),
+            #[cfg(feature = "remote")]
+            was_used: AtomicBool::new(false),
             _message: PhantomData,
         };
 

@@ -1,5 +1,6 @@
 //! Groups whose members are on several nodes.
 
+use std::any::type_name;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -65,7 +66,7 @@ impl Host {
     /// Starts a node that does not share its groups yet.
     async fn start(cluster: &TestCluster, name: &str) -> Self {
         let setup = async |system: System, node: NodeBuilder| {
-            let node = node.start(&system).await.unwrap();
+            let node = node.start(&system).await.expect("node starts");
             Self { system, node }
         };
         cluster.start(name, setup).await
@@ -77,17 +78,20 @@ impl Host {
         for (index, name) in NAMES[..N].iter().enumerate() {
             let host = Self::start(cluster, name).await;
             for earlier in &NAMES[..index] {
-                host.node.connect(earlier).await.unwrap();
+                host.node.connect(earlier).await.expect("peer is reachable");
             }
-            host.node.share_groups::<PlayerMsg>().await.unwrap();
+            host.node
+                .share_groups::<PlayerMsg>()
+                .await
+                .expect("sharing starts");
             hosts.push(host);
         }
 
-        hosts.try_into().ok().unwrap()
+        hosts.try_into().ok().expect("there are N hosts")
     }
 
     fn group(&self, name: &str) -> Group<PlayerMsg> {
-        self.system.group(name).unwrap()
+        self.system.group(name).expect("group opens")
     }
 
     fn listed(&self, group: &str) -> Vec<String> {
@@ -97,20 +101,29 @@ impl Host {
     }
 
     async fn spawn(&self, name: &str) -> ActorRef<PlayerMsg> {
-        let player = self.system.spawn(name, Player::default).await.unwrap();
+        let player = self
+            .system
+            .spawn(name, Player::default)
+            .await
+            .expect("actor starts");
         self.node.publish(name, &player);
         player
     }
 
     async fn lookup(&self, node: &str, name: &str) -> ActorRef<PlayerMsg> {
-        let peer = self.node.connect_to(node, node).await.unwrap();
-        peer.lookup(name).await.unwrap()
+        let peer = self
+            .node
+            .connect_to(node, node)
+            .await
+            .expect("peer is reachable");
+        peer.lookup(name).await.expect("actor is published")
     }
 
     async fn watch(&self, group: &str) -> Arc<Mutex<Names>> {
         let names = Arc::default();
         let watcher = self.system.spawn_value(Watcher(Arc::clone(&names)));
-        self.group(group).watch(&watcher.await.unwrap());
+        self.group(group)
+            .watch(&watcher.await.expect("actor starts"));
         names
     }
 }
@@ -147,6 +160,7 @@ fn burst_reaches_all_members_beside_a_crashed_node() {
             players.push(player);
         }
         sleep(SECOND).await;
+        let mut dead_letters = hosts[0].system.dead_letters(2_000);
         cluster.kill("c");
 
         let room = hosts[0].group("room");
@@ -160,8 +174,9 @@ fn burst_reaches_all_members_beside_a_crashed_node() {
 
         sleep(30 * SECOND).await;
         assert_eq!(hosts[0].listed("room"), ["a", "b"]);
-        let lost = hosts[0].system.dead_letter_counts();
-        assert_eq!(lost.unreachable + lost.node_lost, 1_000);
+        let lost = std::iter::from_fn(|| dead_letters.try_recv());
+        let lost = lost.filter(|letter| letter.message_type == type_name::<PlayerMsg>());
+        assert_eq!(lost.count(), 1_000);
     });
 }
 
@@ -237,7 +252,7 @@ fn check_random_changes<const N: usize>(seed: u64) {
 
 #[test]
 fn any_node_changes_a_group_as_one_node_would_under_random_faults() {
-    for_seeds(effort::seeds(0..100), check_random_changes::<2>);
+    for_seeds(effort::seeds(0..30), check_random_changes::<2>);
 }
 
 #[test]

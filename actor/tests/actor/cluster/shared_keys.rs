@@ -25,19 +25,19 @@ static SESSIONS: ServiceKey<SessionMsg> = ServiceKey::new("sessions");
 /// Starts two connected nodes that share the key.
 async fn start(cluster: &TestCluster) -> [System; 2] {
     let setup = async |system: System, node: NodeBuilder| -> (System, Node) {
-        let node = node.start(&system).await.unwrap();
-        node.share(&SESSIONS).await.unwrap();
+        let node = node.start(&system).await.expect("node starts");
+        node.share(&SESSIONS).await.expect("sharing starts");
         (system, node)
     };
 
     let (a, node) = cluster.start("a", setup).await;
     let (b, _) = cluster.start("b", setup).await;
-    node.connect("b").await.unwrap();
+    node.connect("b").await.expect("peer is reachable");
     [a, b]
 }
 
 async fn register(system: &System, name: &str) -> ActorRef<SessionMsg> {
-    let session = system.spawn(name, || Session).await.unwrap();
+    let session = system.spawn(name, || Session).await.expect("actor starts");
     assert!(system.receptionist().register(&SESSIONS, &session));
     session
 }

@@ -7,9 +7,11 @@ use greenroom::prelude::*;
 use greenroom::remote::{Node, NodeBuilder, RemoteMessage, ShareError};
 use greenroom::testkit::{TestCluster, for_seeds, run_cluster};
 use greenroom::{SlowSubscriber, Topic};
+use greenroom_support::logs::{Filter, Logs};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
+use tracing::Level;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -56,11 +58,14 @@ impl Host {
     async fn start(cluster: &TestCluster, name: &str, on_slow: SlowSubscriber) -> Self {
         let setup = async move |system: System, node: NodeBuilder| {
             let log = Log::default();
-            let reader = system.spawn_value(Reader(Arc::clone(&log))).await.unwrap();
-            let topic = system.topic("news").unwrap();
+            let reader = system
+                .spawn_value(Reader(Arc::clone(&log)))
+                .await
+                .expect("actor starts");
+            let topic = system.topic("news").expect("topic opens");
             topic.subscribe(&reader, on_slow);
 
-            let node = node.start(&system).await.unwrap();
+            let node = node.start(&system).await.expect("node starts");
             Self {
                 system,
                 node,
@@ -77,14 +82,17 @@ impl Host {
         let mut hosts: Vec<Self> = Vec::new();
         for name in &["a", "b", "c"][..N] {
             let host = Self::start(cluster, name, on_slow).await;
-            host.node.share_topic(&host.topic, on_slow).await.unwrap();
+            host.node
+                .share_topic(&host.topic, on_slow)
+                .await
+                .expect("sharing starts");
             if let Some(first) = hosts.first() {
-                first.node.connect(name).await.unwrap();
+                first.node.connect(name).await.expect("peer is reachable");
             }
             hosts.push(host);
         }
 
-        hosts.try_into().ok().unwrap()
+        hosts.try_into().ok().expect("there are N hosts")
     }
 
     /// Publishes the numbers below `count`, and returns how many copies were missed.
@@ -306,6 +314,25 @@ fn freed_topic_delivers_its_last_messages_and_leaves_nothing() {
         drop(lasting);
         sleep(SECOND).await;
         assert_eq!(alive_tasks(), tasks_before);
+    });
+}
+
+#[test]
+fn topic_that_is_freed_before_its_first_use_is_reported_once() {
+    let lines = Logs::capture(Filter::AtLeast(Level::WARN));
+    run_cluster(1, async |cluster| {
+        let [a] = Host::sharing(cluster, SlowSubscriber::Miss).await;
+        for name in ["used", "early", "late"] {
+            let topic = a.system.topic(name).unwrap();
+            let on_slow = SlowSubscriber::Miss;
+            a.node.share_topic(&topic, on_slow).await.unwrap();
+            if name == "used" {
+                topic.publish(News(0)).await;
+            }
+        }
+
+        lines.assert_count(&["before its first use"], 1);
+        lines.assert_count(&["before its first use", "early"], 1);
     });
 }
 

@@ -22,7 +22,7 @@ impl Actor for Slow {
 
 async fn spawn_slow(system: &System) -> ActorRef<u32> {
     let slow = system.spawn_value(Slow).mailbox(|m| m.capacity(1));
-    slow.await.unwrap()
+    slow.await.expect("actor starts")
 }
 
 #[test]

@@ -101,6 +101,8 @@ impl Node {
             return Err(SpawnError::ShuttingDown.into());
         }
 
+        self.shared.system.tolerate_loss::<MemberChange<M>>();
+
         let directory = Arc::clone(&owner);
         let new_exchange = move |peer: &str| {
             let (evict, evictions) = unbounded_channel();

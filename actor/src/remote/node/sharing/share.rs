@@ -126,7 +126,7 @@ impl<E: Exchange> Share<E> {
         exchanges.map(select).collect()
     }
 
-    fn node(&self) -> Option<Node> {
+    pub(super) fn node(&self) -> Option<Node> {
         Some(Node {
             shared: self.node.upgrade()?,
             address: self.address,

@@ -3,6 +3,7 @@
 use std::future::pending;
 use std::sync::Arc;
 
+use greenroom_resilience::logging;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -35,7 +36,7 @@ impl Node {
     /// peer that is [removed](SlowSubscriber::Remove) gets nothing more until it is lost and
     /// returns. Sharing the topic again changes nothing.
     ///
-    /// The sharing ends when the topic is freed, so a node without subscribers must keep a handle.
+    /// The sharing ends when the topic is freed, so keep a handle while it has no subscriber.
     ///
     /// # Errors
     ///
@@ -115,6 +116,18 @@ impl<M: Message> Peers<M> for SharedTopic<M> {
 
     fn on_slow(&self) -> SlowSubscriber {
         self.on_slow
+    }
+
+    /// Warns, because a program that opens the topic again later gets one that is not shared.
+    fn report_unused(&self, topic: &str) {
+        let node = self.share.node().filter(|_| !self.inbox.is_stopped());
+        if node.is_some_and(|node| node.shared.shares.admit_unused_warning()) {
+            logging::warn!(
+                topic,
+                "a shared topic was freed before its first use, which ends the sharing; keep its \
+                 handle for as long as it should be shared"
+            );
+        }
     }
 }
 
