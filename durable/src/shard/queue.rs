@@ -8,7 +8,6 @@ use crate::store::records::{Address, Body, Position, Queued};
 pub(crate) const PROJECTION_KEY_PREFIX: &str = "greenroom.projection.";
 
 /// The type and the key of the entity that sends the messages of the inbox.
-#[cfg(any(feature = "postgres", feature = "testkit"))]
 pub(crate) const INBOX_SENDER: &str = "greenroom.inbox";
 
 /// The identity of a channel, which has the messages from one sender to one recipient, or one

@@ -158,3 +158,31 @@ fn only_the_hooks_of_the_block_are_generated() {
         assert!(!text.contains(&format!("fn {hook}")), "{text}");
     }
 }
+
+#[test]
+fn misused_state_hook_has_one_error_that_names_the_remedy() {
+    let handoff = quote!(
+        #[handoff]
+        fn leave(&mut self) -> u64 {
+            0
+        }
+    );
+    let takeover = quote!(
+        #[takeover]
+        fn arrive(&mut self, state: u64) {}
+    );
+    let without_state = quote!(
+        #[takeover]
+        fn arrive(&mut self) {}
+    );
+
+    for (hooks, remedy) in [
+        (quote!(#handoff), "add a `#[takeover]` method"),
+        (quote!(#takeover), "add a `#[handoff]` method"),
+        (quote!(#handoff #without_state), "(&mut self, state: State)"),
+    ] {
+        let text = actor(quote!(), quote!(impl Counter { #hooks })).to_string();
+        assert_eq!(text.matches("compile_error").count(), 1, "{text}");
+        assert!(text.contains(remedy), "{text}");
+    }
+}

@@ -1,12 +1,14 @@
 //! Fetches the states of a shard that this node has been assigned.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::{Either, select};
 use futures::stream::{self, FuturesUnordered, StreamExt};
 use greenroom_resilience::logging;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::custody::Cargo;
@@ -17,17 +19,38 @@ use crate::refs::AskError;
 use crate::remote::link::peer_state::PeerState;
 use crate::remote::messages::lookup::RemoteLookupError;
 use crate::remote::routing::router::Router;
+use crate::sync::Mutex;
 
-/// The most states of one shard that are in flight, which hides the round trips.
+/// The most states that are in flight from one node. That hides the round trips, and even the
+/// largest ones stay below the unacknowledged data at which a node drops its replies.
 const CONCURRENT_STATES: usize = 32;
 
 /// The interval at which a node that does not answer is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
+/// The permits for the states in flight, which all shards that come from one node share.
+#[derive(Default)]
+pub(super) struct Windows(Mutex<BTreeMap<String, Weak<Semaphore>>>);
+
+impl Windows {
+    fn of(&self, node: &str) -> Arc<Semaphore> {
+        let mut windows = self.0.lock();
+        if let Some(window) = windows.get(node).and_then(Weak::upgrade) {
+            return window;
+        }
+
+        let window = Arc::new(Semaphore::new(CONCURRENT_STATES));
+        windows.retain(|_, window| window.strong_count() > 0);
+        windows.insert(node.to_owned(), Arc::downgrade(&window));
+        window
+    }
+}
+
 /// The node that has the states of a shard.
 struct Holder {
     node: String,
     source: Box<dyn Source>,
+    window: Arc<Semaphore>,
 }
 
 /// What has come of a transfer so far.
@@ -59,9 +82,9 @@ impl Router {
         let mut arrival = Arrival::default();
         let fetch = async {
             let (found, first_page) = self.find_holder(claim, previous).await?;
-            let Holder { node, source } = holder.insert(found);
-            let transfer = self.transfer(claim, &**source, first_page, &mut arrival);
-            self.while_reachable(node, transfer).await
+            let holder = &*holder.insert(found);
+            let transfer = self.transfer(claim, holder, first_page, &mut arrival);
+            self.while_reachable(&holder.node, transfer).await
         };
 
         // Whatever has not arrived by then is recorded as lost below.
@@ -85,7 +108,7 @@ impl Router {
 
         self.admit(claim, cargo);
 
-        let Some(Holder { node, source }) = holder else {
+        let Some(Holder { node, source, .. }) = holder else {
             return;
         };
 
@@ -127,13 +150,13 @@ impl Router {
 
     /// Returns `None` if `node` has nothing for `claim`, or cannot be reached.
     async fn ask_for_states(&self, claim: Claim, node: String) -> Option<(Holder, Page)> {
-        let lookup = self.states.as_ref()?.state_type.lookup;
+        let states = self.states.as_ref()?;
         let name = endpoint_name(self.name());
 
         let ask = async {
             loop {
                 if let Some(peer) = self.node.peer(&node) {
-                    match lookup(&peer, &name).await {
+                    match (states.state_type.lookup)(&peer, &name).await {
                         Ok(source) => {
                             if let Ok(page) = source.list(claim, None).await {
                                 return Some((source, page?));
@@ -149,7 +172,12 @@ impl Router {
         };
 
         let (source, page) = self.while_reachable(&node, ask).await?;
-        Some((Holder { node, source }, page))
+        let holder = Holder {
+            window: states.windows.of(&node),
+            node,
+            source,
+        };
+        Some((holder, page))
     }
 
     /// Runs `request`, unless `node` loses its lease or stays unreachable.
@@ -183,7 +211,7 @@ impl Router {
     async fn transfer(
         &self,
         claim: Claim,
-        source: &dyn Source,
+        Holder { source, window, .. }: &Holder,
         mut page: Page,
         arrival: &mut Arrival,
     ) -> Option<()> {
@@ -197,7 +225,10 @@ impl Router {
             arrival.is_listed = page.is_last;
 
             let mut states = stream::iter(page.keys)
-                .map(|key: String| async move { (source.take(claim, key.clone()).await, key) })
+                .map(|key: String| async move {
+                    let _permit = window.acquire().await;
+                    (source.take(claim, key.clone()).await, key)
+                })
                 .buffer_unordered(CONCURRENT_STATES);
             while let Some((state, key)) = states.next().await {
                 match state {

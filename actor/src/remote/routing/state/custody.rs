@@ -10,6 +10,7 @@ use std::time::Duration;
 use greenroom_resilience::logging;
 use tokio::time::{Instant, sleep};
 
+use super::arrival::Windows;
 use super::loss_log::{Loss, LossLog, Stamp};
 use super::protocol::{Claim, MAX_KEYS, Page};
 use super::state_type::{AnyState, StateType};
@@ -28,6 +29,7 @@ const RESUME_INTERVAL: Duration = Duration::from_millis(100);
 /// The states of one actor type on this node.
 pub(in crate::remote::routing) struct States {
     pub(super) state_type: StateType,
+    pub(super) windows: Windows,
     /// No other lock is taken under these, and no state or reply is dropped.
     shards: Box<[Mutex<Custody>]>,
 }
@@ -36,6 +38,7 @@ impl States {
     pub(in crate::remote::routing) fn new(state_type: StateType, shard_count: u32) -> Self {
         Self {
             state_type,
+            windows: Windows::default(),
             shards: (0..shard_count).map(|_| Mutex::default()).collect(),
         }
     }
