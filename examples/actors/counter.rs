@@ -12,7 +12,7 @@
 //! after adding 1, 2 and 3: the count is 6
 //! ten tasks added 1,000 each: the count is 10006
 //! spawning with a duplicate name fails: actor name `counter` is already in use by a sibling
-//! sending after shutdown fails and returns the message: the actor has stopped
+//! sending after shutdown fails and returns the message: the actor has stopped, or its node is gone
 //! with the macro: the count is 6
 //! ```
 //!

@@ -100,7 +100,7 @@ impl<M> SendError<M> {
             Self::Timeout(_) => "timed out waiting for mailbox capacity",
             Self::Full(_) => "the mailbox is full",
             Self::SelfFull(_) => "an actor cannot send to its own full mailbox without deadlocking",
-            Self::Stopped(_) => "the actor has stopped",
+            Self::Stopped(_) => "the actor has stopped, or its node is gone",
             Self::Unprocessable(_) => "the message could not be processed; see the log",
             Self::ZeroTimeout(_) => "the send timeout is zero; use `try_tell` to avoid waiting",
             Self::Lost => "the message was lost during conversion by an adapter",
@@ -155,7 +155,7 @@ impl<M> TrySendError<M> {
     fn as_str(&self) -> &'static str {
         match self {
             Self::Full(_) => "the mailbox is full",
-            Self::Stopped(_) => "the actor has stopped",
+            Self::Stopped(_) => "the actor has stopped, or its node is gone",
             Self::Unprocessable(_) => "the message could not be processed; see the log",
             Self::Lost => "the message was lost during conversion by an adapter",
         }
@@ -229,8 +229,9 @@ pub enum AskError {
     // A pointer to a slice would enlarge the result of every ask.
     #[error("the ask would deadlock, because actors wait for each other: {}", describe_cycle(.0))]
     Cycle(Arc<Vec<ActorPath>>),
-    /// Refused: the actor had stopped, or stopped before it reached the message.
-    #[error("the actor has stopped")]
+    /// Refused: the actor had stopped, or stopped before it reached the message. Or its node had
+    /// left or was lost, which ends all references to it.
+    #[error("the actor has stopped, or its node is gone")]
     Stopped,
     /// Refused: the connection to the actor's node was lost before the message was sent, or a
     /// reference that follows its actor found none in time.

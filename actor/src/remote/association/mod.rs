@@ -19,7 +19,7 @@ pub(super) mod ref_counting;
 pub(super) mod target;
 pub(super) mod wire_reply;
 
-use std::sync::atomic::{AtomicU16, AtomicU64};
+use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
@@ -205,7 +205,7 @@ impl Association {
         result: Result<R, AskError>,
     ) {
         // Keep the value alive until any `Reply` inside it has been marked as sent.
-        let reply = WireReply::from(result);
+        let reply = WireReply::new(result, self.protocol_version.load(Ordering::Relaxed));
         let (body, scope) = CodecScope::new(self).encode(&reply);
         let descriptors = scope.descriptors;
         let header = Header::Reply(reply_id);

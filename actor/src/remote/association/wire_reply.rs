@@ -27,6 +27,25 @@ pub(in crate::remote) enum WireReply<R> {
     Unprocessable,
     Unreachable,
     NodeLost,
+    /// The message of a panic, and its location.
+    Panicked(String, Option<String>),
+}
+
+impl<R> WireReply<R> {
+    /// The first version of the protocol that has [`Panicked`](Self::Panicked).
+    const PANICKED_SINCE: u16 = 2;
+
+    /// Returns the form of `result` for a peer with `version` of the protocol.
+    pub(super) fn new(result: Result<R, AskError>, version: u16) -> Self {
+        if let Err(AskError::Failed(failure)) = &result
+            && let Some(message) = failure.panic_message()
+            && version >= Self::PANICKED_SINCE
+        {
+            return Self::Panicked(truncated(message), failure.location().map(truncated));
+        }
+
+        result.into()
+    }
 }
 
 impl<R> From<Result<R, AskError>> for WireReply<R> {
@@ -63,6 +82,9 @@ impl<R> From<WireReply<R>> for Result<R, AskError> {
             WireReply::Unprocessable => AskError::Unprocessable,
             WireReply::Unreachable => AskError::Unreachable,
             WireReply::NodeLost => AskError::NodeLost,
+            WireReply::Panicked(message, location) => {
+                AskError::Failed(Failure::from_remote_panic(message, location))
+            }
         })
     }
 }

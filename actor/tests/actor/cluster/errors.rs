@@ -36,6 +36,11 @@ impl Clerk {
     }
 
     #[message]
+    fn crash(&mut self) -> u8 {
+        panic!("no pen");
+    }
+
+    #[message]
     fn fail(&mut self, index: usize) -> Result<(), Failure> {
         Err(failures().swap_remove(index))
     }
@@ -177,5 +182,22 @@ fn remote_timeout_does_not_claim_that_the_handler_started() {
         let text = error.to_string();
         assert_eq!(text, "the ask timed out, and its handler may have run");
         sleep(secs(20)).await;
+    });
+}
+
+#[test]
+fn panic_of_a_remote_handler_is_like_a_local_one() {
+    run_cluster(1, async |cluster| {
+        expect_panic("no pen");
+
+        let mut descriptions = Vec::new();
+        for clerk in start_clerks(cluster).await {
+            let Err(AskError::Failed(failure)) = clerk.crash().await else {
+                panic!("the handler fails");
+            };
+            descriptions.push(describe(&failure));
+        }
+
+        assert_eq!(descriptions[0], descriptions[1]);
     });
 }
