@@ -12,7 +12,7 @@
 //! node-1 was restarted
 //! node-2 was restarted
 //! node-3 was restarted
-//! the rooms moved 74 times, and their guests heard all 1512 lines
+//! the rooms moved 67 times, and their guests heard all 2404 lines
 //! ```
 
 mod chat;

@@ -95,7 +95,7 @@ impl Router {
                     return std::future::pending().await;
                 };
 
-                let after = *seen.get_or_insert(Stamp::start_of(owner.epoch));
+                let after = *seen.get_or_insert_with(|| Stamp::start_of(owner.epoch));
                 self.poll_owner(shard, owner, after).await
             };
 
