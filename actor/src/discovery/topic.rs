@@ -2,8 +2,6 @@
 
 use std::fmt;
 use std::marker::PhantomData;
-#[cfg(feature = "remote")]
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use thiserror::Error;
@@ -26,7 +24,7 @@ use crate::system::System;
 #[non_exhaustive]
 pub enum TopicError {
     /// The system has reached its limit of 65,536 topics and service keys that are in use at once.
-    /// A topic is freed when it has neither a handle nor a subscriber.
+    /// A topic is freed when it has neither a handle nor a subscriber, unless it is shared.
     #[error("cannot create the topic: the limit of 65,536 topics and service keys is reached")]
     TooManyNames,
 }
@@ -46,9 +44,6 @@ pub(crate) trait Peers<M>: Send + Sync {
     fn outboxes(&self) -> Vec<Arc<Outbox<M>>>;
 
     fn on_slow(&self) -> SlowSubscriber;
-
-    /// Reports that `topic` is freed without ever having had a subscriber or a message.
-    fn report_unused(&self, topic: &str);
 }
 
 struct Shared<M> {
@@ -57,22 +52,7 @@ struct Shared<M> {
     /// One entry for each node of this system that shares the topic.
     #[cfg(feature = "remote")]
     peers: Mutex<Vec<Arc<dyn Peers<M>>>>,
-    /// Whether the topic has ever had a subscriber, or a message from this node.
-    #[cfg(feature = "remote")]
-    was_used: AtomicBool,
     _message: PhantomData<ActorRef<M>>,
-}
-
-#[cfg(feature = "remote")]
-impl<M> Drop for Shared<M> {
-    fn drop(&mut self) {
-        if !*self.was_used.get_mut() {
-            let shared_with = std::mem::take(&mut *self.peers.lock());
-            for peers in shared_with {
-                peers.report_unused(self.name.as_str());
-            }
-        }
-    }
 }
 
 /// A handle to a publish/subscribe topic. See [`System::topic`].
@@ -115,9 +95,6 @@ impl<M: Clone + Send + 'static> Topic<M> {
     }
 
     fn add(&self, identity: Identity, actor: &ActorRef<M>, on_slow: SlowSubscriber) {
-        #[cfg(feature = "remote")]
-        self.shared.was_used.store(true, Ordering::Relaxed);
-
         let subscribers = &self.shared.subscribers;
         let destination_of = |current: &Subscription<M>| current.destination.clone();
         let subscription = Box::new(Subscription {
@@ -206,18 +183,14 @@ impl<M: Clone + Send + 'static> Topic<M> {
         self.send_to(self.subscribers(), message).await;
     }
 
-    pub(crate) fn downgrade(&self) -> WeakTopic<M> {
-        WeakTopic {
-            shared: Arc::downgrade(&self.shared),
-            environment: Weak::clone(&self.environment),
-        }
+    /// Returns the address of the topic, which no other has while this handle exists.
+    pub(crate) fn address(&self) -> usize {
+        Arc::as_ptr(&self.shared).addr()
     }
 
     fn with_peers(&self, mut recipients: Vec<Recipient<M>>) -> Vec<Recipient<M>> {
         let shared_with = self.shared.peers.lock().clone();
         for peers in shared_with {
-            self.shared.was_used.store(true, Ordering::Relaxed);
-
             let outboxes = peers.outboxes().into_iter();
             let open = outboxes.filter(|outbox| !outbox.is_closed());
             recipients.extend(open.map(|outbox| Recipient {
@@ -228,28 +201,6 @@ impl<M: Clone + Send + 'static> Topic<M> {
         }
 
         recipients
-    }
-}
-
-/// A handle that does not keep its topic in use.
-#[cfg(feature = "remote")]
-pub(crate) struct WeakTopic<M> {
-    shared: Weak<Shared<M>>,
-    environment: Weak<Environment>,
-}
-
-#[cfg(feature = "remote")]
-impl<M> WeakTopic<M> {
-    pub(crate) fn upgrade(&self) -> Option<Topic<M>> {
-        Some(Topic {
-            shared: self.shared.upgrade()?,
-            environment: Weak::clone(&self.environment),
-        })
-    }
-
-    /// Returns the address of the topic, which no other has while this handle exists.
-    pub(crate) fn address(&self) -> usize {
-        self.shared.as_ptr().addr()
     }
 }
 
@@ -287,8 +238,6 @@ impl System {
             subscribers: Roster::new(),
             #[cfg(feature = "remote")]
             peers: Mutex::default(),
-            #[cfg(feature = "remote")]
-            was_used: AtomicBool::new(false),
             _message: PhantomData,
         };
 

@@ -1,5 +1,6 @@
 //! The bodies of the fuzz targets. None of them may panic, whatever bytes a peer sends.
 
+use std::sync::Weak;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};

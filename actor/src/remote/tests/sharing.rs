@@ -236,7 +236,7 @@ async fn stuck_subscriber_does_not_block_new_peers() {
     }
 
     let late = start_node(&network, "late", "shop").await;
-    let _late_topic = share(&late).await;
+    share(&late).await;
     let subscriber = late.system.spawn("listener", Subscriber::default).await;
     let subscriber = subscriber.expect("the actor starts");
     late.node.connect("n0").await.expect("the node connects");

@@ -90,19 +90,23 @@ impl Chain {
     async fn start(cluster: &TestCluster) -> Self {
         let (system, host) = cluster.start("host", start_node).await;
         let player = system.spawn("player", Player::default);
-        let player = player.mailbox(|mailbox| mailbox.capacity(1)).await.unwrap();
+        let player = player
+            .mailbox(|mailbox| mailbox.capacity(1))
+            .await
+            .expect("it starts");
         host.publish("player", &player);
 
         let (forwarder, node) = cluster.start("forwarder", start_node).await;
-        let peer = node.connect("host").await.unwrap();
-        let lobby = forwarder.spawn_value(Lobby(peer.lookup("player").await.unwrap()));
-        node.publish("lobby", &lobby.await.unwrap());
+        let peer = node.connect("host").await.expect("it is up");
+        let remote_player = peer.lookup("player").await.expect("it is published");
+        let lobby = forwarder.spawn_value(Lobby(remote_player));
+        node.publish("lobby", &lobby.await.expect("it starts"));
 
         let (_, holder) = cluster.start("holder", start_node).await;
-        let peer = holder.connect("forwarder").await.unwrap();
+        let peer = holder.connect("forwarder").await.expect("it is up");
 
         Self {
-            lobby: peer.lookup("lobby").await.unwrap(),
+            lobby: peer.lookup("lobby").await.expect("it is published"),
             host,
             forwarder,
             holder,

@@ -197,21 +197,21 @@ fn membership_outlasts_the_node_that_added_it() {
 
 /// Makes random changes on `N` nodes. Those of one round are made by one node in quick succession,
 /// so that the nodes must end up with the members that a single node would have.
-fn check_random_changes<const N: usize>(seed: u64) {
+fn check_random_changes(seed: u64) {
     run_cluster(seed, async |cluster| {
         let mut rng = SplitMix64::new(seed);
-        let hosts: [_; N] = Host::sharing(cluster).await;
+        let hosts: [_; NAMES.len()] = Host::sharing(cluster).await;
 
         // Each node has a reference to each player.
-        let mut players = vec![Vec::new(); N];
-        for number in 0..2 * N {
+        let mut players = vec![Vec::new(); NAMES.len()];
+        for number in 0..2 * NAMES.len() {
             let name = number.to_string();
-            let local = hosts[number % N].spawn(&name).await;
+            let local = hosts[number % NAMES.len()].spawn(&name).await;
             for (index, host) in hosts.iter().enumerate() {
-                players[index].push(if index == number % N {
+                players[index].push(if index == number % NAMES.len() {
                     local.clone()
                 } else {
-                    host.lookup(NAMES[number % N], &name).await
+                    host.lookup(NAMES[number % NAMES.len()], &name).await
                 });
             }
         }
@@ -223,10 +223,10 @@ fn check_random_changes<const N: usize>(seed: u64) {
 
         let mut expected = Names::new();
         for _ in 0..20 {
-            let index = rng.below(N as u64) as usize;
+            let index = rng.below(NAMES.len() as u64) as usize;
             let room = hosts[index].group("room");
             for _ in 0..8 {
-                let player = &players[index][rng.below(2 * N as u64) as usize];
+                let player = &players[index][rng.below(2 * NAMES.len() as u64) as usize];
                 if rng.below(2) == 0 {
                     room.join(player);
                     expected.insert(name_of(player));
@@ -252,7 +252,7 @@ fn check_random_changes<const N: usize>(seed: u64) {
 
 #[test]
 fn any_node_changes_a_group_as_one_node_would_under_random_faults() {
-    for_seeds(effort::seeds(0..30), check_random_changes::<2>);
+    for_seeds(effort::seeds(0..30), check_random_changes);
 }
 
 #[test]

@@ -7,11 +7,9 @@ use greenroom::prelude::*;
 use greenroom::remote::{Node, NodeBuilder, RemoteMessage, ShareError};
 use greenroom::testkit::{TestCluster, for_seeds, run_cluster};
 use greenroom::{SlowSubscriber, Topic};
-use greenroom_support::logs::{Filter, Logs};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
-use tracing::Level;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -286,53 +284,22 @@ fn peer_that_does_not_share_gets_nothing_and_misses_nothing() {
 }
 
 #[test]
-fn freed_topic_delivers_its_last_messages_and_leaves_nothing() {
+fn topic_stays_shared_without_a_handle() {
     run_cluster(1, async |cluster| {
-        let a = Host::start(cluster, "a", SlowSubscriber::Miss).await;
-        let b = Host::start(cluster, "b", SlowSubscriber::Miss).await;
-        a.node.connect("b").await.unwrap();
-        sleep(SECOND).await;
-
-        let runtime = tokio::runtime::Handle::current();
-        let alive_tasks = || runtime.metrics().num_alive_tasks();
-        let tasks_before = alive_tasks();
-
+        let [a, b] = Host::sharing(cluster, SlowSubscriber::Miss).await;
         let on_slow = SlowSubscriber::Miss;
-        let lasting = b.system.topic("match").unwrap();
-        lasting.subscribe(&b.reader, on_slow);
-        b.node.share_topic(&lasting, on_slow).await.unwrap();
-        for number in 0..50 {
-            let topic = a.system.topic("match").unwrap();
-            a.node.share_topic(&topic, on_slow).await.unwrap();
-            topic.publish(News(number)).await;
+        for host in [&a, &b] {
+            let topic = host.system.topic::<News>("match").unwrap();
+            host.node.share_topic(&topic, on_slow).await.unwrap();
         }
+        sleep(SECOND).await;
+
+        let topic = b.system.topic("match").unwrap();
+        topic.subscribe(&b.reader, on_slow);
+        a.system.topic("match").unwrap().publish(News(0)).await;
 
         sleep(SECOND).await;
-        b.assert_received(50);
-
-        lasting.unsubscribe(&b.reader);
-        drop(lasting);
-        sleep(SECOND).await;
-        assert_eq!(alive_tasks(), tasks_before);
-    });
-}
-
-#[test]
-fn topic_that_is_freed_before_its_first_use_is_reported_once() {
-    let lines = Logs::capture(Filter::AtLeast(Level::WARN));
-    run_cluster(1, async |cluster| {
-        let [a] = Host::sharing(cluster, SlowSubscriber::Miss).await;
-        for name in ["used", "early", "late"] {
-            let topic = a.system.topic(name).unwrap();
-            let on_slow = SlowSubscriber::Miss;
-            a.node.share_topic(&topic, on_slow).await.unwrap();
-            if name == "used" {
-                topic.publish(News(0)).await;
-            }
-        }
-
-        lines.assert_count(&["before its first use"], 1);
-        lines.assert_count(&["before its first use", "early"], 1);
+        b.assert_received(1);
     });
 }
 

@@ -66,7 +66,6 @@ struct State {
     kept: Vec<Arc<dyn AnyShare>>,
     sessions: BTreeMap<String, Session>,
     last_session: u64,
-    has_warned_of_unused_topic: bool,
 }
 
 struct Entry {
@@ -136,11 +135,6 @@ impl ShareTable {
 
         state.shares.remove(name);
         Some(unpublish())
-    }
-
-    /// Returns `true` the first time, because a program may free many topics without using them.
-    pub(super) fn admit_unused_warning(&self) -> bool {
-        !std::mem::replace(&mut self.0.lock().has_warned_of_unused_topic, true)
     }
 
     pub(super) fn session(&self, peer: &str) -> Option<Session> {

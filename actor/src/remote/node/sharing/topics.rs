@@ -3,7 +3,6 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use greenroom_resilience::logging;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -16,7 +15,7 @@ use crate::behavior::{Actor, Context};
 use crate::codec::reflection::{MessageType, StoredType};
 use crate::dead_letters::DeadLetterReason;
 use crate::discovery::outbox::Outbox;
-use crate::discovery::topic::{Peers, WeakTopic};
+use crate::discovery::topic::Peers;
 use crate::discovery::{SlowSubscriber, Topic};
 use crate::failure::ActorResult;
 use crate::id::ActorPath;
@@ -36,7 +35,8 @@ impl Node {
     /// peer that is [removed](SlowSubscriber::Remove) gets nothing more until it is lost and
     /// returns. Sharing the topic again changes nothing.
     ///
-    /// The sharing ends when the topic is freed, so keep a handle while it has no subscriber.
+    /// A shared topic lasts until the system shuts down. For names that come and go, use
+    /// [groups](Self::share_groups).
     ///
     /// # Errors
     ///
@@ -71,8 +71,7 @@ impl Node {
         on_slow: SlowSubscriber,
     ) -> Result<Started, ShareError> {
         let name = format!("greenroom/topic/{}", topic.name());
-        let weak_topic = Arc::new(topic.downgrade());
-        let subject = weak_topic.address();
+        let subject = topic.address();
         if let Some(started) = self.shared.shares.find(&name, subject)? {
             return Ok(started);
         }
@@ -80,7 +79,8 @@ impl Node {
         let system = &self.shared.system;
         let environment = Arc::clone(system.environment());
         let inbox_name = format!("sharing-{}", environment.next_id().as_u64());
-        let make_inbox = move || Inbox(Arc::clone(&weak_topic));
+        let kept = topic.clone();
+        let make_inbox = move || Inbox(kept.clone());
         let inbox = system.spawn(inbox_name, make_inbox).start()?;
 
         let receiver = inbox.clone();
@@ -116,18 +116,6 @@ impl<M: Message> Peers<M> for SharedTopic<M> {
 
     fn on_slow(&self) -> SlowSubscriber {
         self.on_slow
-    }
-
-    /// Warns, because a program that opens the topic again later gets one that is not shared.
-    fn report_unused(&self, topic: &str) {
-        let node = self.share.node().filter(|_| !self.inbox.is_stopped());
-        if node.is_some_and(|node| node.shared.shares.admit_unused_warning()) {
-            logging::warn!(
-                topic,
-                "a shared topic was freed before its first use, which ends the sharing; keep its \
-                 handle for as long as it should be shared"
-            );
-        }
     }
 }
 
@@ -165,17 +153,15 @@ impl<M: Message> Exchange for TopicExchange<M> {
 }
 
 /// The actor that publishes the messages of all peers to the subscribers on this node.
-struct Inbox<M>(Arc<WeakTopic<M>>);
+///
+/// It keeps the topic in use, so that a program that opens it again by name gets the shared one.
+struct Inbox<M>(Topic<M>);
 
 impl<M: Message + Clone> Actor for Inbox<M> {
     type Msg = Published<M>;
 
     async fn handle(&mut self, published: Published<M>, _: &mut Context<Self>) -> ActorResult {
-        // A topic that was freed has no subscribers.
-        if let Some(topic) = self.0.upgrade() {
-            topic.publish_locally(published.0).await;
-        }
-
+        self.0.publish_locally(published.0).await;
         Ok(())
     }
 

@@ -41,7 +41,7 @@ pub(super) enum Op {
     /// Sends the reference to another member, which continues with `then`.
     Pass {
         to: Index,
-        then: Vec<Op>,
+        then: Vec<Self>,
     },
 }
 
