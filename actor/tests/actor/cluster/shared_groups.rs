@@ -195,7 +195,7 @@ fn membership_outlasts_the_node_that_added_it() {
     });
 }
 
-/// Makes random changes on `N` nodes. Those of one round are made by one node in quick succession,
+/// Makes random changes on three nodes. Those of one round are made by one node in quick succession,
 /// so that the nodes must end up with the members that a single node would have.
 fn check_random_changes(seed: u64) {
     run_cluster(seed, async |cluster| {
