@@ -34,15 +34,14 @@ async fn write(room: ActorRef<RoomMsg>, shard: u32, faults: &Faults, seed: u64) 
     for entry in 0.. {
         let is_last = faults.is_over.get();
         if rng.next_u32().is_multiple_of(4) {
-            room.work(ms(rng.next_u64() % 80))
-                .await
-                .expect("the tell succeeds");
+            let duration = ms(rng.next_u64() % 80);
+            room.work(duration).await.expect("the buffer has room");
         }
 
         let result = room.append(entry).timeout(SECOND).await;
         if crashes.get() == 0 {
             known.push(entry);
-            assert_eq!(result.expect("the ask succeeds"), known);
+            assert_eq!(result.expect("nothing has crashed"), known);
         } else if let Ok(log) = result {
             assert!(log.is_sorted_by(|a, b| a < b), "{log:?} has a repeat");
             if !log.starts_with(&known) {
@@ -95,7 +94,7 @@ async fn inject(hosts: &mut Hosts<'_>, faults: &Faults, rng: &mut ChaCha8Rng) {
                 }
                 hosts.crash(&owner, heir);
             }
-            1..=3 => hosts.leave(&owner, heir).await.expect("no state is lost"),
+            1..=3 => hosts.leave(&owner, heir).await.expect("nothing is lost"),
             _ => {
                 hosts.release(shard).await;
                 hosts.assign(shard, heir);
