@@ -195,8 +195,8 @@ fn membership_outlasts_the_node_that_added_it() {
     });
 }
 
-/// Makes random changes on three nodes. Those of one round are made by one node in quick succession,
-/// so that the nodes must end up with the members that a single node would have.
+/// Makes random changes on three nodes. Those of one round are made by one node in quick
+/// succession, so that the nodes must end up with the members that a single node would have.
 fn check_random_changes(seed: u64) {
     run_cluster(seed, async |cluster| {
         let mut rng = SplitMix64::new(seed);
