@@ -61,7 +61,6 @@ fn failures(calls: &[Ended]) -> Vec<&CommandError> {
     results.filter_map(Result::err).collect()
 }
 
-#[track_caller]
 /// Returns the median duration of the `calls` that began in `period`.
 fn median_latency(calls: &[&Ended], period: &Range<Instant>) -> Duration {
     let calls = calls.iter().filter(|call| period.contains(&call.began_at));
@@ -71,6 +70,7 @@ fn median_latency(calls: &[&Ended], period: &Range<Instant>) -> Duration {
     latencies[latencies.len() / 2]
 }
 
+#[track_caller]
 fn assert_served(calls: &[Ended]) {
     let failures = failures(calls);
     assert_eq!(failures.first(), None, "{} failures", failures.len());

@@ -117,6 +117,9 @@ fn check(presumption: Presumption, moment: Backup, has_south_forgotten: bool) {
         if has_south_forgotten {
             sim.cluster(2).await;
             sim.restore(&sim.backup().await).await;
+
+            // A restored log survives a crash only once it has all its voters again.
+            sleep(10_000 * MILLISECOND).await;
         }
         sim.restore(&commit_at_south(sim, moment).await).await;
         sim.cluster(0).await.resume_tasks().await.unwrap();

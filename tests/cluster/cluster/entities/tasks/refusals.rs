@@ -104,6 +104,9 @@ fn refusal_of_a_step_is_final_only_if_it_is_first_or_confirmed() {
         }
         sleep(SECOND / 4).await;
         sim.inject_for(Crash(0), SECOND).await;
+
+        // The random pauses between all attempts of a step can take longer than `settle` waits.
+        sleep(200 * SECOND).await;
         sim.settle().await;
 
         let (sagas, choreography) = &*sim.node(0).await;
