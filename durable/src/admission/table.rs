@@ -18,8 +18,8 @@ const MEMORY_RESERVE: f64 = 0.125;
 /// The number of keys with unanswered calls from which a type is busy, even if none of them waits.
 const BUSY_KEY_COUNT: usize = 16;
 
-/// A waiting call is refused if its wait is predicted to exceed its timeout by this factor. The
-/// first prediction is rough.
+/// A waiting call is refused if its wait and its latency are predicted to exceed its remaining time
+/// by this factor. The first prediction of both is rough.
 const HOPELESS_FACTOR: f64 = 1.25;
 
 /// How many times the mean latency a call should have left when it is sent.
@@ -506,8 +506,8 @@ impl<W> AdmissionTable<W> {
             };
 
             let wait = lane.forecast.time_for(position);
-            let patience = waiter.deadline.saturating_sub(now + lane.needed_time());
-            if wait.div_f64(HOPELESS_FACTOR) > patience {
+            let remaining = waiter.deadline.saturating_sub(now);
+            if (wait + lane.needed_time()).div_f64(HOPELESS_FACTOR) > remaining {
                 hopeless.push((key.clone(), waiter.number, wait));
             } else {
                 position += 1;
