@@ -17,6 +17,9 @@ pub type Narrowing = fn(&dyn Any) -> Option<AnyRef>;
 pub(in crate::remote) trait Exportable: Any + Send + Sync {
     fn port(&self) -> &dyn AnyActor;
 
+    /// Returns the actor that handles the messages, without any adapter.
+    fn owner(&self) -> Arc<dyn AnyActor>;
+
     /// Returns the reference from which this one was narrowed, if any.
     fn narrowed_from(&self) -> Option<&dyn AnyActor>;
 

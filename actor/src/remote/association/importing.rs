@@ -96,14 +96,14 @@ impl Association {
             .redeem(origin.number, fingerprint, origin.key)
         {
             Some((_, actor)) => Received::Local(actor),
-            None => self.terminated_actor(),
+            None => self.terminated_actor(origin.number),
         }
     }
 
     /// Returns the local actor that the peer has sent back.
     pub(in crate::remote) fn returned_actor(self: &Arc<Self>, export_id: &ExportId) -> Received {
         let actor = self.exports.lock().actor(export_id);
-        actor.map_or_else(|| self.terminated_actor(), Received::Local)
+        actor.map_or_else(|| self.terminated_actor(export_id.number), Received::Local)
     }
 
     /// Counts a reference that the peer has sent back as received.
@@ -112,17 +112,24 @@ impl Association {
         self.release_export(export_id);
     }
 
-    /// Returns a stopped reference for use when a message from the peer refers to a local actor
-    /// that has since terminated, so that the message is still delivered. Forged references also
-    /// resolve to it.
-    fn terminated_actor(self: &Arc<Self>) -> Received {
-        let import = self.dead_import.get_or_init(|| {
-            let info = ActorInfo::untyped(Recipient::unknown());
-            let import = Import::new(self.environment.next_id(), ExportId::NULL, info, None);
-            import.terminate(&StopReason::Stopped);
-            Arc::new(import)
-        });
+    /// Returns a stopped reference for the local actor `number`, which has terminated, so that the
+    /// message is still delivered. It equals the references that this node still has to that actor.
+    /// A forged number gives one that equals no other.
+    fn terminated_actor(self: &Arc<Self>, number: u64) -> Received {
+        let forwarding = self.config.forwarding.upgrade();
+        let known = forwarding.and_then(|forwarding| forwarding.grants.stopped_actor(number));
 
-        Received::Remote(Target::Direct(Hop::counted(self, Arc::clone(import))))
+        let mut recipient = Recipient::unknown();
+        let id = match known {
+            Some((id, path)) => {
+                recipient.path = path;
+                id
+            }
+            None => self.environment.next_id(),
+        };
+
+        let import = Import::new(id, ExportId::NULL, ActorInfo::untyped(recipient), None);
+        import.terminate(&StopReason::Stopped);
+        Received::Remote(Target::Direct(Hop::counted(self, Arc::new(import))))
     }
 }

@@ -9,6 +9,7 @@ use super::batcher::{MessageBatcher, OutgoingMessage};
 use super::forwarding::grants::GrantKey;
 use super::forwarding::introductions::Origin;
 use super::hop::Hop;
+use super::remembered::Remembered;
 use crate::dead_letters::Recipient;
 use crate::id::{ActorId, ActorPath};
 use crate::mailbox::{RefusalReason, Reservation, Waiters};
@@ -25,6 +26,8 @@ use crate::sync::SpinLock;
 #[derive(Default)]
 pub(in crate::remote) struct ImportTable {
     entries: BTreeMap<ExportId, ImportEntry>,
+    /// So that a reference which arrives after its actor has terminated equals the earlier ones.
+    terminated: Remembered<ExportId, ActorId, Import>,
 }
 
 struct ImportEntry {
@@ -49,12 +52,16 @@ impl ImportTable {
         self.entries.range(ids).map(|(_, entry)| entry)
     }
 
-    /// Returns the local ID of the actor `number` at `path`, if it is already imported.
+    /// Returns the local ID of the actor `number` at `path`, if this node has a reference to it.
     pub(in crate::remote) fn id_of_same_actor(
         &self,
         number: u64,
         path: &ActorPath,
     ) -> Option<ActorId> {
+        if let Some((id, _)) = self.terminated.find(ExportId::all_with(number)) {
+            return Some(id);
+        }
+
         let entry = self.entries_of(number).next()?;
 
         // A node of an earlier release can give one number to actors of different systems.
@@ -197,6 +204,21 @@ impl ImportTable {
 
     pub(in crate::remote) fn remove(&mut self, export_id: &ExportId) -> Option<Arc<Import>> {
         self.entries.remove(export_id).map(|entry| entry.actor)
+    }
+
+    /// Like [`remove`](Self::remove), and keeps the actor's ID while it has references.
+    pub(in crate::remote) fn remove_terminated(
+        &mut self,
+        export_id: &ExportId,
+    ) -> Option<Arc<Import>> {
+        let import = self.remove(export_id)?;
+
+        // Only the number of a granted actor is never given to another.
+        if import.origin.is_some() {
+            self.terminated
+                .insert(*export_id, import.id, Arc::downgrade(&import));
+        }
+        Some(import)
     }
 
     pub(in crate::remote) fn len(&self) -> usize {

@@ -16,11 +16,12 @@ pub(super) mod imports;
 pub(super) mod inbound_asks;
 pub(super) mod outbound_asks;
 pub(super) mod ref_counting;
+mod remembered;
 pub(super) mod target;
 pub(super) mod wire_reply;
 
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use greenroom_machine::NodeName;
@@ -115,9 +116,6 @@ pub(super) struct Association {
     pub(super) outbound_asks: OutboundAsks,
     pub(super) inbound_asks: InboundAsks,
     pub(super) imports: Mutex<ImportTable>,
-    /// The placeholder import that all references to dead actors point to. It is shared because a
-    /// peer can forge any number of them.
-    pub(super) dead_import: OnceLock<Arc<Import>>,
     /// The queues that still hold messages after the peer has left.
     draining_queues: Mutex<Vec<Weak<dyn AnyInboundQueue>>>,
 }
@@ -144,7 +142,6 @@ impl Association {
             outbound_asks: OutboundAsks::new(environment.random()),
             inbound_asks: InboundAsks::default(),
             imports: Mutex::default(),
-            dead_import: OnceLock::new(),
             draining_queues: Mutex::default(),
         })
     }
@@ -331,7 +328,7 @@ impl Association {
     }
 
     fn handle_terminated(self: &Arc<Self>, export_id: ExportId, reason: &StopReason) {
-        let actor = self.imports.lock().remove(&export_id);
+        let actor = self.imports.lock().remove_terminated(&export_id);
         if let Some(actor) = actor {
             self.terminate_import(&actor, reason);
         }

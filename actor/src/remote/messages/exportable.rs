@@ -26,6 +26,10 @@ impl<M: RemoteMessage> Exportable for ActorRef<M> {
         &**self.inner()
     }
 
+    fn owner(&self) -> Arc<dyn AnyActor> {
+        self.to_any_actor().into_owner()
+    }
+
     fn narrowed_from(&self) -> Option<&dyn AnyActor> {
         self.inner().narrowed_from()
     }

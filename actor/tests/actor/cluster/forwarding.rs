@@ -66,6 +66,11 @@ impl Lobby {
     }
 
     #[message]
+    fn holds(&self, player: ActorRef<PlayerMsg>) -> bool {
+        player == self.0
+    }
+
+    #[message]
     async fn delegate(&self, reply: Reply<()>) -> ActorResult {
         Ok(self.0.tell(PlayerMsg::NeverAnswer(reply)).await?)
     }
@@ -118,6 +123,34 @@ impl Chain {
 fn with_chain(test: impl AsyncFnOnce(&TestCluster, Chain)) {
     run_cluster(1, async |cluster| {
         test(cluster, Chain::start(cluster).await).await;
+    });
+}
+
+#[test]
+fn references_stay_equal_after_their_actor_has_terminated() {
+    with_chain(async |_, chain| {
+        let peer = chain.host.connect("forwarder").await.unwrap();
+        let lobby: ActorRef<LobbyMsg> = peer.lookup("lobby").await.unwrap();
+        let forwarded = chain.lobby.player().await.unwrap();
+        sleep(secs(1)).await;
+
+        chain.player.stop();
+        sleep(secs(10)).await;
+
+        // Between the host and the forwarder, and between that and the holder.
+        for (lobby, player) in [(&lobby, &chain.player), (&chain.lobby, &forwarded)] {
+            assert!(lobby.holds(player.clone()).await.unwrap());
+            assert_eq!(lobby.player().await.unwrap(), *player);
+        }
+
+        let other = chain
+            .forwarder
+            .spawn_value(Player::default())
+            .await
+            .unwrap();
+        other.stop();
+        other.terminated().await;
+        assert!(!lobby.holds(other).await.unwrap());
     });
 }
 

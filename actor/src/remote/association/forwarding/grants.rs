@@ -12,11 +12,13 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use crate::environment::Environment;
-use crate::refs::WatcherId;
+use crate::id::{ActorId, ActorPath};
+use crate::refs::{AnyActor, WatcherId};
 use crate::remote::association::any_ref::{AnyRef, Exportable};
 use crate::remote::association::drop_barrier::DropBarrier;
 use crate::remote::association::exports::AnyInboundQueue;
 use crate::remote::association::random_seed;
+use crate::remote::association::remembered::Remembered;
 use crate::sync::Mutex;
 
 /// How long the grants of a peer stay valid after it is gone. What it has forwarded may still wait
@@ -57,6 +59,8 @@ impl GrantKey {
 pub(in crate::remote) struct GrantedActor {
     grants: Weak<Grants>,
     id: WatcherId,
+    actor_id: ActorId,
+    owner: Weak<dyn AnyActor>,
     /// The number in all export IDs of the actor. It is random, because references with the same
     /// number are equal.
     pub(in crate::remote) number: u64,
@@ -104,8 +108,17 @@ impl Drop for GrantedActor {
             return;
         };
 
+        let is_stopped = self.owner.upgrade().is_some_and(|owner| owner.is_stopped());
+
         let mut state = grants.state.lock();
         state.by_number.remove(&self.number);
+        if is_stopped {
+            let owner = || Weak::clone(&self.owner);
+            state.stopped_numbers.insert(self.id, self.number, owner());
+            state
+                .stopped_ids
+                .insert(self.number, self.actor_id, owner());
+        }
 
         // The actor may have been granted again since the last export was dropped.
         if state.numbers.get(&self.id) == Some(&self.number) {
@@ -125,8 +138,24 @@ struct State {
     rng: ChaCha12Rng,
     by_number: BTreeMap<u64, Weak<GrantedActor>>,
     numbers: BTreeMap<WatcherId, u64>,
+    /// An actor that has stopped keeps its number, so that its references stay equal.
+    stopped_numbers: Remembered<WatcherId, u64, dyn AnyActor>,
+    stopped_ids: Remembered<u64, ActorId, dyn AnyActor>,
     /// The grants of each peer that is gone, oldest first. `None` once this node has left.
     lingering: Option<VecDeque<Vec<Arc<GrantedActor>>>>,
+}
+
+impl State {
+    fn number_for(&mut self, id: WatcherId) -> u64 {
+        let mut earlier = self.stopped_numbers.find(id..=id).map(|(number, _)| number);
+        loop {
+            // The largest number is that of the directory.
+            let number = earlier.take().unwrap_or_else(|| self.rng.next_u64() >> 1);
+            if !self.by_number.contains_key(&number) {
+                return number;
+            }
+        }
+    }
 }
 
 impl Grants {
@@ -135,6 +164,8 @@ impl Grants {
             rng: ChaCha12Rng::from_seed(random_seed(environment)),
             by_number: BTreeMap::new(),
             numbers: BTreeMap::new(),
+            stopped_numbers: Remembered::default(),
+            stopped_ids: Remembered::default(),
             lingering: Some(VecDeque::new()),
         };
 
@@ -146,8 +177,7 @@ impl Grants {
 
     /// Allows claims for `actor`, for as long as the result is kept.
     pub(super) fn grant(self: &Arc<Self>, actor: &dyn Exportable) -> Arc<GrantedActor> {
-        let port = actor.port();
-        let granted = self.find_or_insert(WatcherId::new(port.environment(), port.id()));
+        let granted = self.find_or_insert(actor);
 
         let fingerprint = actor.fingerprint();
         let mut refs = granted.refs.lock();
@@ -162,26 +192,26 @@ impl Grants {
         granted
     }
 
-    fn find_or_insert(self: &Arc<Self>, id: WatcherId) -> Arc<GrantedActor> {
+    fn find_or_insert(self: &Arc<Self>, actor: &dyn Exportable) -> Arc<GrantedActor> {
+        let port = actor.port();
+        let id = WatcherId::new(port.environment(), port.id());
+        let owner = Arc::downgrade(&actor.owner());
+
         let mut state = self.state.lock();
         let known = state.numbers.get(&id);
         if let Some(granted) = known.and_then(|number| state.by_number.get(number)?.upgrade()) {
             return granted;
         }
 
-        let number = loop {
-            // The largest number is that of the directory.
-            let number = state.rng.next_u64() >> 1;
-            if !state.by_number.contains_key(&number) {
-                break number;
-            }
-        };
+        let number = state.number_for(id);
         let mut secret = [0; 16];
         state.rng.fill_bytes(&mut secret);
 
         let granted = Arc::new(GrantedActor {
             grants: Arc::downgrade(self),
             id,
+            actor_id: port.id(),
+            owner,
             number,
             key: GrantKey::Actor(secret),
             refs: Mutex::default(),
@@ -208,6 +238,22 @@ impl Grants {
         let has_type = |actor: &dyn Exportable| actor.fingerprint() == fingerprint;
         let actor = refs.iter().find_map(|actor| actor.find(&has_type))?;
         Some((granted, actor))
+    }
+
+    /// Returns the actor `number`, if it has stopped and this node still has a reference to it.
+    pub(in crate::remote) fn stopped_actor(&self, number: u64) -> Option<(ActorId, ActorPath)> {
+        let state = self.state.lock();
+        let granted = state.by_number.get(&number).and_then(Weak::upgrade);
+        let remembered = state.stopped_ids.find(number..=number);
+        drop(state);
+
+        let granted = granted.map(|granted| (granted.actor_id, Weak::clone(&granted.owner)));
+        let (id, owner) = remembered.or(granted)?;
+        let owner = owner.upgrade()?;
+
+        // IDs are unique only within a system.
+        let is_own = Arc::ptr_eq(owner.environment(), &self.environment);
+        (is_own && owner.is_stopped()).then(|| (id, owner.path()))
     }
 
     /// Keeps the grants of a peer that is gone for [`LINGER`].
