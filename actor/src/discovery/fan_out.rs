@@ -14,7 +14,7 @@ use crate::refs::{ActorRef, SendError, TrySendError};
 
 /// The policy that applies when a subscriber's mailbox is full.
 ///
-/// For a subscriber on another node, it applies once another 1,024 messages wait on this one.
+/// For a remote or sharded subscriber, it applies once another 1,024 messages wait on this one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum SlowSubscriber {
@@ -51,19 +51,12 @@ pub(super) enum Destination<M> {
 }
 
 impl<M: Send + 'static> Destination<M> {
-    /// Returns the destination for `actor`. A remote actor keeps its `current` one, if any, so that
-    /// its messages stay in order.
-    pub(super) fn of(actor: &ActorRef<M>, current: impl FnOnce() -> Option<Self>) -> Self {
+    pub(super) fn of(actor: &ActorRef<M>) -> Self {
         #[cfg(feature = "remote")]
-        if actor.inner().is_remote() {
-            return current().unwrap_or_else(|| {
-                let outbox = Outbox::unopened(actor.inner().environment(), actor.path());
-                outbox.open(actor);
-                Self::Outbox(outbox)
-            });
+        if actor.inner().is_remote() || is_sharded(actor) {
+            return Self::Outbox(Outbox::of(actor));
         }
 
-        drop(current);
         Self::Mailbox(actor.clone())
     }
 
@@ -98,6 +91,13 @@ impl<M: Send + 'static> Destination<M> {
             Self::Outbox(outbox) => outbox.record_lost(reason, Some(message)),
         }
     }
+}
+
+/// Returns whether `actor` stands for the key of a sharded actor.
+#[cfg(feature = "remote")]
+pub(crate) fn is_sharded<M: Send + 'static>(actor: &ActorRef<M>) -> bool {
+    let target = actor.inner();
+    target.narrowed_from().unwrap_or(&**target).is_sharded()
 }
 
 impl<M> Clone for Destination<M> {

@@ -11,6 +11,8 @@ pub(crate) mod roster;
 pub(crate) mod service;
 pub(crate) mod topic;
 
+#[cfg(feature = "remote")]
+pub(crate) use fan_out::is_sharded;
 pub use fan_out::{PublishReport, SlowSubscriber};
 pub use group::{Group, GroupError, GroupEvent};
 pub use lookup::LookupError;

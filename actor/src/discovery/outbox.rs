@@ -6,12 +6,16 @@
 //! about the actor's mailbox: an idle actor starts with credit for 32 messages. The outbox stands
 //! in for that mailbox, so a policy for slow subscribers applies only to those that are far behind.
 //!
+//! Like a mailbox, an actor has one for all its topics and groups, so leaving and joining again
+//! does not reorder its messages. A sharded actor has one too, because it shares its shard's buffer
+//! with other actors while it runs on another node.
+//!
 //! A message bypasses the queue while that is empty, and a task runs only while it is not.
 
-use std::any::type_name;
-use std::collections::VecDeque;
+use std::any::{Any, TypeId, type_name};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use futures::FutureExt;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -23,12 +27,38 @@ use crate::environment::Environment;
 use crate::failure::suppress_panic;
 use crate::id::ActorPath;
 use crate::mailbox::{Envelope, MailboxConfig, RefusalReason, Refused};
-use crate::refs::{ActorRef, Permit, SendError, TrySendError, Undelivered};
+use crate::refs::{ActorRef, Permit, SendError, TrySendError, Undelivered, WatcherId};
 use crate::signal::StopReason;
 use crate::sync::Mutex;
 
 /// The number of messages that can wait in an outbox.
 const CAPACITY: usize = MailboxConfig::<()>::DEFAULT_CAPACITY;
+
+/// An actor, and the type of its messages.
+type Key = (WatcherId, TypeId);
+
+/// The outboxes of the actors that one system publishes to.
+#[derive(Default)]
+struct Outboxes(Mutex<BTreeMap<Key, Weak<dyn Any + Send + Sync>>>);
+
+/// Removes an outbox from its table when it is dropped.
+struct Entry {
+    outboxes: Arc<Outboxes>,
+    key: Key,
+}
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        // Another thread may have inserted a successor already.
+        let mut outboxes = self.outboxes.0.lock();
+        if outboxes
+            .get(&self.key)
+            .is_some_and(|outbox| outbox.strong_count() == 0)
+        {
+            outboxes.remove(&self.key);
+        }
+    }
+}
 
 /// A bounded queue in front of a remote actor, which may not be known yet.
 pub(crate) struct Outbox<M> {
@@ -39,6 +69,7 @@ pub(crate) struct Outbox<M> {
     /// One permit for each free place. It is closed once the outbox takes no more messages.
     room: Semaphore,
     state: Mutex<State<M>>,
+    entry: OnceLock<Entry>,
 }
 
 struct State<M> {
@@ -70,7 +101,30 @@ impl<M: Send + 'static> Outbox<M> {
                 queue: VecDeque::new(),
                 phase: Phase::Unopened,
             }),
+            entry: OnceLock::new(),
         })
+    }
+
+    /// Returns the open outbox of `actor`, and creates it if necessary.
+    pub(super) fn of(actor: &ActorRef<M>) -> Arc<Self> {
+        let environment = actor.inner().environment();
+        let key = (WatcherId::new(environment, actor.id()), TypeId::of::<M>());
+        let outboxes = environment.groups.of_type(Outboxes::default);
+
+        // Nothing that takes another lock happens under that of the table.
+        let new = Self::unopened(environment, actor.path());
+        new.open(actor);
+
+        let mut table = outboxes.0.lock();
+        if let Some(existing) = table.get(&key).and_then(Weak::upgrade) {
+            drop(table);
+            return existing.downcast().expect("the key has the message type");
+        }
+        table.insert(key, Arc::downgrade(&new) as _);
+        drop(table);
+
+        new.entry.get_or_init(|| Entry { outboxes, key });
+        new
     }
 
     /// Sends all messages to `actor`, and again if a connection breaks. Called at most once.

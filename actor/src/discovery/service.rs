@@ -74,15 +74,13 @@ impl<M: Send + 'static> Service<M> {
     /// Lists `actor` on behalf of `source`.
     pub(crate) fn register(self: &Arc<Self>, actor: &ActorRef<M>, source: Source) {
         let identity = Identity::of(&**actor.inner());
-        let registrations = &self.registrations;
-
-        let destination_of = |current: &Registration<M>| current.destination.clone();
         let registration = Box::new(Registration {
             actor: actor.clone(),
             service: Arc::clone(self),
-            destination: Destination::of(actor, || registrations.select(identity, destination_of)),
+            destination: Destination::of(actor),
         });
-        registrations.join_for(source, identity, &actor.to_any_actor(), registration);
+        self.registrations
+            .join_for(source, identity, &actor.to_any_actor(), registration);
     }
 
     /// Undoes the registration of `actor` by `source`. It stays listed if it has another source.

@@ -96,9 +96,8 @@ impl<M: Clone + Send + 'static> Topic<M> {
 
     fn add(&self, identity: Identity, actor: &ActorRef<M>, on_slow: SlowSubscriber) {
         let subscribers = &self.shared.subscribers;
-        let destination_of = |current: &Subscription<M>| current.destination.clone();
         let subscription = Box::new(Subscription {
-            destination: Destination::of(actor, || subscribers.select(identity, destination_of)),
+            destination: Destination::of(actor),
             on_slow,
             _topic: self.clone(),
         });
@@ -143,13 +142,11 @@ impl<M: Clone + Send + 'static> Topic<M> {
         fan_out.finish().await;
 
         for recipient in fan_out.removed {
-            if let Some(identity) = recipient.identity {
-                self.shared.subscribers.leave(identity);
-            }
-
-            #[cfg(feature = "remote")]
-            if let Destination::Outbox(outbox) = recipient.destination {
-                outbox.close();
+            match (recipient.identity, recipient.destination) {
+                (Some(identity), _) => self.shared.subscribers.leave(identity),
+                #[cfg(feature = "remote")]
+                (None, Destination::Outbox(peer)) => peer.close(),
+                (None, Destination::Mailbox(_)) => unreachable!("a peer has an outbox"),
             }
         }
 

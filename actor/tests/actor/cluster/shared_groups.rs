@@ -303,3 +303,24 @@ fn node_shares_a_hundred_thousand_groups() {
         assert!(names().all(|name| b.group(&name).members().is_empty()));
     });
 }
+
+#[test]
+fn member_that_leaves_and_returns_gets_its_broadcasts_in_order() {
+    run_cluster(1, async |cluster| {
+        let [a, b] = Host::sharing(cluster).await;
+        let player = b.spawn("ann").await;
+        let member = a.lookup("b", "ann").await;
+
+        for round in [0..500, 500..1_000] {
+            let room = a.group("room");
+            room.join(&member);
+            for number in round {
+                assert_eq!(room.try_broadcast(|| PlayerMsg::Hear(number)).delivered, 1);
+            }
+            room.leave(&member);
+        }
+
+        sleep(5 * SECOND).await;
+        assert_eq!(player.heard().await.unwrap(), Vec::from_iter(0..1_000));
+    });
+}
