@@ -83,6 +83,15 @@ impl<M: Send + 'static> Service<M> {
             .join_for(source, identity, &actor.to_any_actor(), registration);
     }
 
+    #[cfg(feature = "remote")]
+    pub(crate) fn lists(&self, actor: &ActorRef<M>) -> bool {
+        let identity = Identity::of(&**actor.inner());
+        let found = self
+            .registrations
+            .select(identity, |_: &Registration<M>| ());
+        found.is_some()
+    }
+
     /// Undoes the registration of `actor` by `source`. It stays listed if it has another source.
     #[cfg(feature = "remote")]
     pub(crate) fn retract(&self, actor: &ActorRef<M>, source: &Source) -> Retracted {

@@ -25,8 +25,8 @@ pub(super) const HANDOFF_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) const CLIENT: &str = "client";
 
 pub(super) struct Host {
-    system: System,
-    node: Node,
+    pub(super) system: System,
+    pub(super) node: Node,
     pub(super) rooms: KeyedActors<u32, RoomMsg>,
     pub(super) router: Arc<dyn ShardRouter>,
     pub(super) guest: ActorRef<GuestMsg>,

@@ -1,5 +1,6 @@
 //! Sharded actors that take their state along, on routers whose routes the tests set.
 
+mod groups;
 mod hosts;
 mod losses;
 mod random_moves;

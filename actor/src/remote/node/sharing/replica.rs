@@ -8,6 +8,10 @@
 //! Two rules keep the membership of a group independent of the node that asked for it. The actor's
 //! own node adopts it, so that it outlasts the other node. And a node on which an actor leaves asks
 //! all nodes that announce the actor to stop.
+//!
+//! A sharded actor is at home on no node. Each node that routes to it adopts it, but only once the
+//! announcing node is gone. If they did so at once, they would keep announcing it to each other
+//! after it has left.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,11 +21,11 @@ use greenroom_resilience::unstable::WarningLimiter;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::protocol::MemberChange;
-use crate::discovery::GroupError;
 use crate::discovery::group::Groups;
 use crate::discovery::journal::{EntryId, Journal};
 use crate::discovery::roster::{MemberKey, PeerEntry, Retracted, Source};
 use crate::discovery::service::{Registration, Service};
+use crate::discovery::{GroupError, is_sharded};
 use crate::refs::ActorRef;
 use crate::remote::messages::remote_message::RemoteMessage;
 use crate::sync::Mutex;
@@ -50,10 +54,12 @@ impl<M: Send + 'static> Scope<M> {
 
     /// Returns whether this node adopts the memberships of `actor`.
     fn adopts(&self, actor: &ActorRef<M>) -> bool {
-        // A sharded actor is at home on no node.
-        let target = actor.inner();
-        let is_sharded = target.narrowed_from().unwrap_or(&**target).is_sharded();
-        matches!(self, Self::Groups(_)) && !target.is_remote() && !is_sharded
+        self.can_adopt(actor) && !is_sharded(actor)
+    }
+
+    /// Returns whether this node reaches `actor`, a member of a group, without a certain peer.
+    fn can_adopt(&self, actor: &ActorRef<M>) -> bool {
+        matches!(self, Self::Groups(_)) && !actor.inner().is_remote()
     }
 }
 
@@ -118,8 +124,12 @@ impl<M: RemoteMessage> Replica<M> {
     /// Removes all members for good. Those that this node has adopted stay listed.
     pub(super) fn clear(&self) {
         let members = self.members.lock().take();
-        for (entry, member) in members.into_iter().flatten() {
-            member.service.retract(&member.actor, &self.source(entry));
+        for (entry, Member { actor, service }) in members.into_iter().flatten() {
+            // It is not listed if it has left here, and the peer has not heard of that.
+            if is_sharded(&actor) && self.scope.can_adopt(&actor) && service.lists(&actor) {
+                service.register(&actor, Source::ThisNode);
+            }
+            service.retract(&actor, &self.source(entry));
         }
     }
 
