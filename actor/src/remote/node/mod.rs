@@ -434,6 +434,7 @@ impl Shared {
 
         join_all(known_peers.map(Peer::leave)).await;
         self.forwarding.close();
+        self.count_unsent().await;
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::remote::{Node, NodeBuilder, RemoteMessage, ShareError};
-use greenroom::testkit::{TestCluster, for_seeds, run_cluster};
+use greenroom::testkit::{Link, TestCluster, for_seeds, run_cluster};
 use greenroom::{SlowSubscriber, Topic};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -341,5 +341,51 @@ fn name_is_shared_with_one_message_type() {
         let other = a.system.topic::<String>("news").unwrap();
         let shared = a.node.share_topic(&other, on_slow).await;
         assert!(matches!(shared, Err(ShareError::NameTaken(_))));
+    });
+}
+
+#[test]
+fn what_a_leaving_peer_does_not_get_is_counted() {
+    run_cluster(1, async |cluster| {
+        let [a, b] = Host::sharing(cluster, SlowSubscriber::Wait).await;
+        let latency = Duration::from_millis(20);
+        for (from, to) in [("a", "b"), ("b", "a")] {
+            cluster.set_link(from, to, Link::stream(latency..latency));
+        }
+        sleep(SECOND).await;
+
+        let publish = async {
+            let mut accepted = 0;
+            for number in 0..1_000 {
+                // One copy is for the publisher's own subscriber.
+                accepted += a.topic.publish(News(number)).await.delivered - 1;
+                sleep(Duration::from_millis(1)).await;
+            }
+            accepted
+        };
+        let shut_down = async {
+            sleep(SECOND / 5).await;
+            b.system.shutdown().await
+        };
+        let (accepted, result) = tokio::join!(publish, shut_down);
+        result.unwrap();
+
+        sleep(30 * SECOND).await;
+        let counted = [&a, &b].map(|host| host.system.dead_letter_counts().total());
+        let known = b.log.lock().len() + counted.iter().sum::<u64>() as usize;
+        assert!(known >= accepted, "{known} of {accepted}");
+    });
+}
+
+#[test]
+fn losses_are_counted_when_the_shutdown_returns() {
+    run_cluster(1, async |cluster| {
+        let [a, _b] = Host::sharing(cluster, SlowSubscriber::Miss).await;
+        sleep(SECOND).await;
+
+        cluster.pause("b");
+        assert_eq!(a.publish(1_000).await, 0);
+        a.system.shutdown().await.unwrap();
+        assert!(a.system.dead_letter_counts().total() >= 1_000);
     });
 }

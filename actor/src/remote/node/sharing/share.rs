@@ -46,6 +46,8 @@ pub(super) trait Exchange: Send + Sync + 'static {
 pub(super) enum Ending {
     /// The peer does not share the name. The exchange has never run.
     Declined,
+    /// The peer has shared the name before, and no longer does. The exchange has never run.
+    Withdrawn,
     /// The peer has left or was lost before it answered. The exchange has never run.
     Unanswered,
     /// One of the two nodes has stopped sharing, has left, or was lost.
@@ -84,6 +86,8 @@ struct ExchangeTask<E: Exchange> {
     name: String,
     session: Session,
     exchange: Arc<E>,
+    /// The ending if the peer turns out not to share the name.
+    refusal: Ending,
     introduced: oneshot::Receiver<ActorRef<E::Update>>,
     canceled: oneshot::Receiver<()>,
 }
@@ -140,9 +144,10 @@ impl<E: Exchange> Share<E> {
         session: &Session,
         receiver: Option<&ActorRef<E::Update>>,
         starting: Option<Starting>,
+        refusal: Ending,
     ) -> Option<Arc<E>> {
         let node = self.node()?;
-        let (partner, task) = self.new_partner(&node, session);
+        let (partner, task) = self.new_partner(&node, session, refusal);
 
         let mut partners = self.partners.lock();
         let current = partners.get(&session.peer);
@@ -187,6 +192,7 @@ impl<E: Exchange> Share<E> {
         self: &Arc<Self>,
         node: &Node,
         session: &Session,
+        refusal: Ending,
     ) -> (Partner<E>, ExchangeTask<E>) {
         let exchange = Arc::new((self.new_exchange)(&session.peer));
         let (introduce, introduced) = oneshot::channel();
@@ -205,6 +211,7 @@ impl<E: Exchange> Share<E> {
             name: self.name.clone(),
             session: session.clone(),
             exchange,
+            refusal,
             introduced,
             canceled,
         };
@@ -219,7 +226,7 @@ impl<E: Exchange> Share<E> {
         }
 
         let session = self.node()?.shared.shares.session(&join.node.0)?;
-        let exchange = self.open(&session, Some(&join.receiver), None)?;
+        let exchange = self.open(&session, Some(&join.receiver), None, Ending::Withdrawn)?;
         join.reply.send(exchange.receiver().clone());
         Some(())
     }
@@ -282,7 +289,7 @@ impl<E: Exchange> AnyShare for Share<E> {
     }
 
     fn connect(self: Arc<Self>, session: &Session, starting: Option<Starting>) {
-        self.open(session, None, starting);
+        self.open(session, None, starting, Ending::Declined);
     }
 }
 
@@ -317,7 +324,7 @@ impl<E: Exchange> ExchangeTask<E> {
             && share.remove(peer, &self.exchange)
             && let Some(session) = self.node.shared.shares.session(peer)
         {
-            share.connect(&session, None);
+            share.open(&session, None, None, Ending::Withdrawn);
         }
     }
 
@@ -330,7 +337,7 @@ impl<E: Exchange> ExchangeTask<E> {
             Ok(receiver) = &mut self.introduced => return Ok(receiver),
             () = self.session.ended() => Err(Ending::Unanswered),
             answer = ask_until_answered(&self.node, peer, &self.name, own_receiver) => {
-                answer.ok_or(Ending::Declined)
+                answer.ok_or(self.refusal)
             }
         };
 

@@ -146,6 +146,7 @@ impl<M: Message> Exchange for TopicExchange<M> {
     fn end(&self, ending: Ending) {
         match ending {
             Ending::Declined => self.outbox.abandon(None),
+            Ending::Withdrawn => self.outbox.abandon(Some(&DeadLetterReason::Stopped)),
             Ending::Unanswered => self.outbox.abandon(Some(&DeadLetterReason::Unreachable)),
             Ending::Finished => self.outbox.close(),
         }
