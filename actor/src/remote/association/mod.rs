@@ -52,10 +52,14 @@ use wire_reply::{WireReply, WireStopReason};
 
 /// The maximum size of an association's export table, and of its import table. Each slow actor can
 /// use 1 MiB of buffer on both nodes.
-const MAX_ACTORS: usize = 100_000;
+pub(super) const MAX_ACTORS: usize = 200_000;
+
+/// The size of the export table from which no more members of groups and listings are announced.
+/// They stay for long, and must leave room for lookups and for the references in other messages.
+const MAX_ACTORS_FOR_MEMBERS: usize = 150_000;
 
 /// The error for a reference that exceeds [`MAX_ACTORS`].
-const TOO_MANY_ACTORS: &str = "the limit of 100,000 actor references for this peer is reached";
+const TOO_MANY_ACTORS: &str = "the limit of 200,000 actor references for this peer is reached";
 
 /// The peer and channel of an association, and the peer's permissions.
 #[derive(Clone)]

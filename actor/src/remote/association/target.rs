@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use super::MAX_ACTORS_FOR_MEMBERS;
 use super::drop_barrier::DropBarrier;
 use super::forwarding::route::Route;
 use super::hop::Hop;
@@ -59,6 +60,12 @@ impl Target {
             (None, Self::Forwarded(route)) => route.siblings(),
             (None, Self::Direct(_)) => unreachable!("a direct target has a hop"),
         }
+    }
+
+    /// Returns whether the actor's node can be told of another member of a group or listing.
+    pub(in crate::remote) fn has_room_for_members(&self) -> bool {
+        let exported = |hop: &Hop| hop.association.exports.lock().len();
+        self.direct().map_or(0, exported) < MAX_ACTORS_FOR_MEMBERS
     }
 
     pub(in crate::remote) fn is_reachable(&self) -> bool {

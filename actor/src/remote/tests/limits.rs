@@ -8,6 +8,7 @@ use super::malicious_peer::{MaliciousPeer, dial_raw, send_handshake};
 use super::*;
 use crate::refs::Adapter;
 use crate::remote::ConnectError;
+use crate::remote::association::MAX_ACTORS;
 use crate::remote::association::forwarding::introductions::Introductions;
 use crate::remote::association::inbound_asks::RemoteReply;
 use crate::remote::association::ref_counting::WireRef;
@@ -243,7 +244,7 @@ async fn imports_per_association_are_limited() {
         )
     };
 
-    let known: Result<Vec<_>, _> = (1..=100_000).map(import).collect();
+    let known: Result<Vec<_>, _> = (1..=MAX_ACTORS as u64).map(import).collect();
     let known = known.expect("the limit is not exceeded");
     import(0).expect_err("the limit is reached");
     import(1).expect("an existing entry is exempt from the limit");
@@ -264,7 +265,7 @@ async fn exports_per_association_are_limited() {
         association.encode_ref(&ActorRef::new(Arc::new(adapter)))
     };
 
-    let exported: Result<Vec<_>, _> = (1..100_000).map(export_adapter).collect();
+    let exported: Result<Vec<_>, _> = (1..MAX_ACTORS).map(export_adapter).collect();
     exported.expect("the limit is not exceeded");
     association
         .encode_ref(&local)

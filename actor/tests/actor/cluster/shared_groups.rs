@@ -290,15 +290,21 @@ fn one_more_member_costs_the_same_in_a_large_group() {
 fn node_shares_a_hundred_thousand_groups() {
     run_cluster(1, async |cluster| {
         let [a, b] = Host::sharing(cluster).await;
-        let player = a.spawn("ann").await;
         let names = || (0..100_000).map(|number| format!("room:{number}"));
+        let mut players = Vec::new();
         for name in names() {
+            let player = a.system.spawn_value(Player::default()).await.unwrap();
             a.group(&name).join(&player);
+            players.push(player);
         }
         sleep(30 * SECOND).await;
         assert!(names().all(|name| b.group(&name).members().len() == 1));
 
-        player.stop();
+        // The members have left room for other references.
+        a.spawn("ann").await;
+        b.lookup("a", "ann").await;
+
+        players.iter().for_each(ActorRef::stop);
         sleep(30 * SECOND).await;
         assert!(names().all(|name| b.group(&name).members().is_empty()));
     });

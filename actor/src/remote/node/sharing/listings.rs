@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join;
+use greenroom_resilience::logging;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::task::coop::consume_budget;
 use tokio::time::sleep;
@@ -26,6 +27,7 @@ use crate::discovery::service::Registration;
 use crate::discovery::{ServiceKey, TopicError};
 use crate::mailbox::Envelope;
 use crate::refs::{ActorRef, Permit};
+use crate::remote::association::target::Target;
 use crate::remote::messages::remote_message::RemoteMessage;
 use crate::remote::node::Node;
 use crate::runtime::SpawnError;
@@ -33,7 +35,7 @@ use crate::sync::Mutex;
 use crate::time::instant_after;
 
 /// The delay before a member that could not be sent, as at the limit of references for a peer, is
-/// sent again. Each failure is logged.
+/// sent again.
 const RESEND_DELAY: Duration = Duration::from_secs(5);
 
 impl Node {
@@ -231,6 +233,19 @@ impl<M: RemoteMessage> ChangeSender<'_, M> {
         // Under a key, each node lists its own actors.
         if matches!(self.scope, Scope::Key(_)) && actor.inner().is_remote() {
             return true;
+        }
+
+        let target = self.peer.inner().remote_target();
+        let target = target.and_then(|target| target.downcast_ref::<Target>());
+        if let Some(target) = target.filter(|target| !target.has_room_for_members()) {
+            if self.unsent.is_empty() {
+                logging::error!(
+                    peer = target.node_name(),
+                    "a peer has 150,000 references of this node, so further members of shared \
+                     groups and keys are not listed there until it has fewer"
+                );
+            }
+            return false;
         }
 
         let name = service.name().to_owned();
