@@ -787,8 +787,9 @@ impl Cluster {
         config: GlobalRateLimitConfig,
     ) -> BoxFuture<'a, Result<GlobalRateLimiter, ClusterError>> {
         Box::pin(async move {
-            let start =
-                async { Ok(GlobalRateLimiter::start(self.membership(), name, config).await?) };
+            let leader = self.backend().leader_confirmation();
+            let start = GlobalRateLimiter::start(self.membership(), name, config, leader);
+            let start = async { Ok(start.await?) };
             self.start_with_statistics("rate limiter", name, start)
                 .await
         })

@@ -11,6 +11,8 @@ use greenroom_durable::store::PostgresEntityStore;
 use greenroom_durable::store::{EntityStore, ReplicatedEntityStore};
 use greenroom_protocols::Membership;
 use greenroom_protocols::journal::Journal;
+#[cfg(feature = "rate-limit")]
+use greenroom_protocols::rate_limit::ConfirmLeader;
 use greenroom_protocols::replicated_log::{
     LeaderElection, LogElectionExt, ReplicatedLog, ReplicatedLogExt, StateMachine,
 };
@@ -205,6 +207,26 @@ impl Backend {
                 Some(lease) => Ok(lease.clone()),
                 None => Ok(self.services().await?.locks.election()),
             }
+        })
+    }
+
+    /// Returns a function that finds the cluster's current leader, if this node can.
+    #[cfg(feature = "rate-limit")]
+    pub(crate) fn leader_confirmation(&self) -> ConfirmLeader {
+        let (services, lease) = (self.services.clone(), self.lease.clone());
+        Arc::new(move || {
+            let (services, lease) = (services.clone(), lease.clone());
+            Box::pin(async move {
+                let leader = if let Some(lease) = lease {
+                    lease.leader().await
+                } else {
+                    // A replica that is cut off can still name the last leader that it has seen.
+                    let locks = services.await.ok()?.locks;
+                    locks.read(|_| ()).await.ok()?;
+                    locks.leader().await
+                };
+                leader.ok()??.node.parse().ok()
+            })
         })
     }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures::future::BoxFuture;
 use greenroom::prelude::*;
 use greenroom::remote::RemoteMessage;
 use greenroom_machine::NodeName;
@@ -12,6 +13,8 @@ use greenroom_protocols_core::rate_limit::{
 use greenroom_resilience::logging;
 use greenroom_resilience::rate_limit::LeasedRateLimiter;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+use tokio::time::sleep;
 
 use crate::compact_encoding::Opaque;
 use crate::host::{Driver, DriverMsg, Host};
@@ -32,6 +35,9 @@ pub(super) struct Totals {
     pub(super) rejected: AtomicU64,
 }
 
+/// Returns the name of the cluster's leader, if this node can confirm that it is current.
+pub type ConfirmLeader = Arc<dyn Fn() -> BoxFuture<'static, Option<NodeName>> + Send + Sync>;
+
 /// The timer message that starts a renewal.
 pub(super) struct Renew;
 
@@ -41,6 +47,8 @@ pub(super) struct RateLimitHost {
     peers: PeerGroup<Packet>,
     local: LeasedRateLimiter,
     totals: Arc<Totals>,
+    confirm_leader: ConfirmLeader,
+    needs_leader: Arc<Notify>,
     /// The coordinator and the node count that were last logged.
     logged: Option<(NodeName, u32)>,
 }
@@ -51,14 +59,36 @@ impl RateLimitHost {
         name: &str,
         local: &LeasedRateLimiter,
         totals: &Arc<Totals>,
+        confirm_leader: ConfirmLeader,
     ) -> Self {
         Self {
             name: name.to_owned(),
             peers: PeerGroup::new(membership, format!("greenroom/rate-limit/{name}")),
             local: local.clone(),
             totals: Arc::clone(totals),
+            confirm_leader,
+            needs_leader: Arc::default(),
             logged: None,
         }
+    }
+
+    /// Reports the leader only while the machine needs it, because that takes a read of a log.
+    fn report_leader(&self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
+        let confirm_leader = Arc::clone(&self.confirm_leader);
+        let needs_leader = Arc::clone(&self.needs_leader);
+        let driver = ctx.myself();
+        ctx.spawn_task(async move {
+            loop {
+                needs_leader.notified().await;
+                if let Some(leader) = confirm_leader().await {
+                    // The next round makes up for a lost report.
+                    _ = driver.try_tell(DriverMsg::Input(Input::Leader(leader)));
+                }
+                sleep(LEASE_DURATION / 2).await;
+            }
+        })?;
+
+        Ok(())
     }
 
     fn log_changes(&mut self, machine: &RateLimitNode) {
@@ -84,6 +114,7 @@ impl Host for RateLimitHost {
             ctx.adapt(|Packet(Opaque(message))| DriverMsg::Input(Input::Received(message)))?;
         self.peers.publish(&inbox);
         ctx.set_interval("renew", RENEW_INTERVAL, || DriverMsg::Host(Renew))?;
+        self.report_leader(ctx)?;
 
         self.peers.follow_members(ctx, |change| match change {
             MemberChange::Members(names) => {
@@ -101,6 +132,9 @@ impl Host for RateLimitHost {
         _: &mut Context<Driver<Self>>,
     ) -> Result<Option<Input>, Failure> {
         self.log_changes(machine);
+        if machine.needs_leader() {
+            self.needs_leader.notify_one();
+        }
 
         let usage = self.local.take_usage(machine.batch_size());
         let Totals { admitted, rejected } = &*self.totals;

@@ -15,7 +15,7 @@ use greenroom_protocols_core::rate_limit::{
 use greenroom_resilience::rate_limit::LeasedRateLimiter;
 use thiserror::Error;
 
-use super::host::{RateLimitHost, Totals};
+use super::host::{ConfirmLeader, RateLimitHost, Totals};
 use crate::host::{Driver, DriverMsg};
 use crate::membership::{Membership, NotAMember, local_member_id, member_names};
 use crate::statistics::{Sample, Statistics, samples};
@@ -50,6 +50,7 @@ impl GlobalRateLimiter {
         membership: &'a Membership,
         name: &'a str,
         config: GlobalRateLimitConfig,
+        confirm_leader: ConfirmLeader,
     ) -> BoxFuture<'a, Result<Self, GlobalRateLimiterError>> {
         Box::pin(async move {
             let node = local_member_id(&membership.node).name;
@@ -59,7 +60,7 @@ impl GlobalRateLimiter {
             let local = LeasedRateLimiter::new(machine.max_cost(), RENEW_INTERVAL);
             let totals = Arc::default();
 
-            let host = RateLimitHost::new(membership, name, &local, &totals);
+            let host = RateLimitHost::new(membership, name, &local, &totals, confirm_leader);
             let system = &membership.system;
             let factory = move || Driver::new(machine.clone(), host.clone());
             let driver = system
@@ -101,7 +102,7 @@ impl GlobalRateLimiter {
 pub trait GlobalRateLimiterExt: Sized {
     /// Starts this node's part in the limit `name`, which it shares with the members that start a
     /// limiter of the same name. Does not wait for other nodes: the first batch of permits is
-    /// available on return.
+    /// available on return. In a partition, only the side of the leader takes over unused shares.
     ///
     /// # Errors
     ///
@@ -115,6 +116,7 @@ pub trait GlobalRateLimiterExt: Sized {
         membership: &Membership,
         name: &str,
         config: GlobalRateLimitConfig,
+        confirm_leader: ConfirmLeader,
     ) -> impl Future<Output = Result<Self, GlobalRateLimiterError>> + Send;
 }
 
@@ -124,8 +126,9 @@ impl GlobalRateLimiterExt for GlobalRateLimiter {
         membership: &Membership,
         name: &str,
         config: GlobalRateLimitConfig,
+        confirm_leader: ConfirmLeader,
     ) -> Result<Self, GlobalRateLimiterError> {
-        Self::start_boxed(membership, name, config).await
+        Self::start_boxed(membership, name, config, confirm_leader).await
     }
 }
 

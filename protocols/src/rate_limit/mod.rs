@@ -12,4 +12,5 @@ mod golden_tests;
 #[doc(inline)]
 pub use greenroom_protocols_core::rate_limit::GlobalRateLimitConfig;
 
+pub use host::ConfirmLeader;
 pub use limiter::{GlobalRateLimiter, GlobalRateLimiterError, GlobalRateLimiterExt};

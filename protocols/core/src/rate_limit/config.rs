@@ -63,8 +63,9 @@ impl GlobalRateLimitConfig {
         self
     }
 
-    /// Sets how long the share of an unreachable node stays reserved for it. After that, the other
-    /// nodes divide it among themselves, so each side of a partition admits the whole limit.
+    /// Sets how long the share of an unreachable node stays reserved for it. After that, the nodes
+    /// that reach the cluster's leader divide it among themselves. The others admit nothing, unless
+    /// [`min_nodes`](Self::min_nodes) keeps their shares for them.
     ///
     /// A value below 1 s acts as 1 s, and `Duration::MAX` reserves the share until the node
     /// returns. Default: 60 s, which outlasts a restart or a brief partition.

@@ -15,6 +15,9 @@ use crate::config_error::ConfigError;
 /// The number of renewals per heartbeat. Heartbeats go to all members, so they are less frequent.
 const RENEWALS_PER_HEARTBEAT: u64 = 4;
 
+/// How long a node counts as being on the leader's side after it has last found that.
+const LEADER_MEMORY: Duration = Duration::from_secs(3);
+
 /// An input of a [`RateLimitNode`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
@@ -26,6 +29,9 @@ pub enum Input {
     Received(Message),
     /// The current members of the cluster.
     Members(Vec<NodeName>),
+    /// This node has just confirmed that the given one leads the cluster. The host reports that
+    /// at least once per second while the node [needs it](RateLimitNode::needs_leader).
+    Leader(NodeName),
     /// This node is about to stop. It keeps working, but its share is not reserved once it stops.
     Leave,
 }
@@ -58,6 +64,8 @@ pub struct RateLimitNode {
     peers: Peers,
     pool: Pool,
     coordinator: NodeName,
+    /// Until then, this node knows that it reaches the cluster's leader.
+    with_leader_until: Duration,
     is_leaving: bool,
     renewals: u64,
     renewed_at: Duration,
@@ -91,6 +99,7 @@ impl RateLimitNode {
             config,
             peers: Peers::default(),
             pool: Pool::default(),
+            with_leader_until: Duration::ZERO,
             is_leaving: false,
             renewals: 0,
             renewed_at: now,
@@ -140,6 +149,43 @@ impl RateLimitNode {
         &self.coordinator
     }
 
+    /// Returns whether a peer is silent, so that the cluster's leader must break the tie.
+    #[must_use]
+    pub fn needs_leader(&self) -> bool {
+        self.peers.silent(self.renewed_at).next().is_some()
+    }
+
+    fn on_leader(&mut self, now: Duration, leader: &NodeName) {
+        let is_reachable = self.peers.members().contains(leader)
+            && self.peers.silent(now).all(|peer| peer != leader);
+        if *leader == self.name || is_reachable {
+            self.with_leader_until = now + LEADER_MEMORY;
+        }
+    }
+
+    /// Divides the shares that are no longer reserved among the other nodes. Silence can be a crash
+    /// or a partition, so only the side of the cluster's leader takes the shares of silent nodes.
+    fn reclaim(&mut self, now: Duration) {
+        // A node that has left the cluster no longer hears from the others. They are still running,
+        // so it must not reclaim their shares.
+        if self.is_leaving {
+            return;
+        }
+
+        if now < self.with_leader_until {
+            self.peers.reclaim_all(now);
+        } else {
+            self.peers.reclaim_unused(now);
+        }
+    }
+
+    /// Returns whether the other side of a partition may have taken this node's share. It has
+    /// stopped hearing this node when this one stopped hearing it.
+    fn may_have_lost_share(&self, now: Duration) -> bool {
+        let can_be_taken = self.node_count() > self.config.min_nodes;
+        can_be_taken && !self.is_leaving && self.peers.has_overdue(now)
+    }
+
     /// Returns the batch size of an idle node. All reserves together take half of the burst.
     fn reserve(&self) -> u32 {
         (self.config.burst / 2 / self.node_count()).saturating_add(self.config.max_cost)
@@ -149,6 +195,9 @@ impl RateLimitNode {
     fn replenish(&mut self, now: Duration) {
         let elapsed = now.saturating_sub(self.renewed_at).min(LEASE_DURATION);
         self.renewed_at = now;
+        if self.may_have_lost_share(now) {
+            return;
+        }
 
         let per_period = u128::from(self.config.permits) * u128::from(UNITS_PER_PERMIT);
         let total =
@@ -161,14 +210,9 @@ impl RateLimitNode {
     }
 
     fn renew(&mut self, now: Duration, usage: Usage) {
+        self.reclaim(now);
         self.replenish(now);
         self.add_credit(usage.withdrawn);
-
-        // A node that has left the cluster no longer hears from the others. They are still running,
-        // so it must not reclaim their shares.
-        if !self.is_leaving {
-            self.peers.reclaim(now);
-        }
 
         let lowest = self.peers.reachable(now).next();
         let coordinator = lowest.map_or(&self.name, |peer| peer.min(&self.name));
@@ -281,12 +325,7 @@ impl Machine for RateLimitNode {
             Input::Renew(usage) => self.renew(now, usage),
             Input::Received(message) if message.from == self.name => {}
             Input::Received(message) => {
-                let reservation = if message.is_leaving {
-                    Duration::ZERO
-                } else {
-                    self.config.reclaim_after
-                };
-
+                let reservation = (!message.is_leaving).then_some(self.config.reclaim_after);
                 let is_tracked = self.peers.record(now, &message.from, reservation);
                 if is_tracked {
                     self.receive(now, message.from, message.body);
@@ -296,6 +335,7 @@ impl Machine for RateLimitNode {
                 members.retain(|member| *member != self.name);
                 self.peers.set_members(now, members);
             }
+            Input::Leader(leader) => self.on_leader(now, &leader),
             Input::Leave => {
                 self.is_leaving = true;
                 self.send_heartbeats();

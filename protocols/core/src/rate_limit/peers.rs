@@ -27,6 +27,9 @@ pub(super) struct Peers {
 struct Share {
     reachable_until: Duration,
     reserved_until: Duration,
+    /// Whether its node has been heard, and is not leaving. If that falls silent, it may still be
+    /// admitting calls on the other side of a partition.
+    is_in_use: bool,
 }
 
 impl Peers {
@@ -48,21 +51,49 @@ impl Peers {
         self.members = members;
     }
 
-    /// Records a message from `peer`, and reserves its share for `reservation`. Returns `false` if
-    /// there are too many peers to track this one.
-    pub(super) fn record(&mut self, now: Duration, peer: &NodeName, reservation: Duration) -> bool {
+    /// Records a message from `peer`, and reserves its share for `reservation`. That is `None` if
+    /// the peer is leaving. Returns `false` if there are too many peers to track this one.
+    pub(super) fn record(
+        &mut self,
+        now: Duration,
+        peer: &NodeName,
+        reservation: Option<Duration>,
+    ) -> bool {
         let Some(share) = self.share(peer) else {
             return false;
         };
 
+        share.is_in_use = reservation.is_some();
         share.reachable_until = now + LEASE_DURATION;
-        share.reserved_until = now.saturating_add(reservation.max(LEASE_DURATION));
+        share.reserved_until =
+            now.saturating_add(reservation.unwrap_or_default().max(LEASE_DURATION));
         true
     }
 
-    /// Forgets the nodes whose share is no longer reserved.
-    pub(super) fn reclaim(&mut self, now: Duration) {
+    /// Forgets the nodes whose share is no longer reserved, unless they may still use it.
+    pub(super) fn reclaim_unused(&mut self, now: Duration) {
+        self.shares
+            .retain(|_, share| share.is_in_use || now < share.reserved_until);
+    }
+
+    /// Forgets all nodes whose share is no longer reserved.
+    pub(super) fn reclaim_all(&mut self, now: Duration) {
         self.shares.retain(|_, share| now < share.reserved_until);
+    }
+
+    /// Returns whether a node has kept its share beyond the reservation.
+    pub(super) fn has_overdue(&self, now: Duration) -> bool {
+        self.shares
+            .values()
+            .any(|share| now >= share.reserved_until)
+    }
+
+    /// Returns the nodes that have fallen silent without leaving.
+    pub(super) fn silent(&self, now: Duration) -> impl Iterator<Item = &NodeName> {
+        let shares = self.shares.iter();
+        shares
+            .filter(move |(_, share)| share.is_in_use && now >= share.reachable_until)
+            .map(|(node, _)| node)
     }
 
     pub(super) fn share_count(&self) -> u32 {

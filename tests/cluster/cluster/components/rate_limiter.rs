@@ -115,7 +115,7 @@ fn one_node_uses_the_whole_limit_through_a_crash_a_restart_and_a_shutdown() {
 
 #[test]
 #[cfg_attr(not(feature = "long"), ignore = "long")]
-fn partition_stays_within_the_limit_until_shares_are_reclaimed() {
+fn only_the_side_of_the_leader_reclaims_shares() {
     let config = Config::per_second(LIMIT).reclaim_after(ms(20_000));
     simulate(2, config, async |sim, nodes| {
         let minority = &nodes[0].1;
@@ -128,7 +128,7 @@ fn partition_stays_within_the_limit_until_shares_are_reclaimed() {
         ])
         .await;
         sleep(ms(15_000)).await;
-        join_all([assert_rate(minority, LIMIT), assert_rate(majority, LIMIT)]).await;
+        join_all([assert_rate(minority, 0), assert_rate(majority, LIMIT)]).await;
         sim.heal(&Partition(vec![0]));
 
         for (cluster, _) in nodes {

@@ -105,16 +105,12 @@ fn share_of_a_node_that_left_is_reclaimed_after_a_second() {
 }
 
 #[test]
-fn sides_of_a_partition_admit_what_is_configured() {
+fn sides_of_a_partition_admit_the_limit_together() {
     let config = Config::per_second(1_000);
     for (config, minority, majority) in [
         (config.clone(), 0.4, 0.6),
-        (config.clone().reclaim_after(secs(2)), 1.0, 1.0),
-        (
-            config.clone().reclaim_after(secs(2)).min_nodes(3),
-            0.667,
-            1.0,
-        ),
+        (config.clone().reclaim_after(secs(2)), 0.0, 1.0),
+        (config.clone().reclaim_after(secs(2)).min_nodes(3), 0.0, 1.0),
         (config.reclaim_after(secs(2)).min_nodes(5), 0.4, 0.6),
     ] {
         let mut cluster = Cluster::new(1, &config);
@@ -123,7 +119,7 @@ fn sides_of_a_partition_admit_what_is_configured() {
         cluster
             .world
             .inject(Fault::Partition([NodeId(0), NodeId(1)].into()));
-        cluster.run(load, secs(3));
+        cluster.run(load, secs(4));
 
         let admitted = cluster.run(load, secs(20));
         assert_within_5_percent("minority", admitted[1], minority);

@@ -15,6 +15,9 @@ use crate::test_support::ms;
 
 pub(super) const NODES: usize = 5;
 
+/// The cluster's leader. Every node learns of it in spite of any fault, as through a database.
+const LEADER: usize = NODES - 1;
+
 /// The fraction of the load that each node receives.
 pub(super) const SKEW: [f64; NODES] = [0.8, 0.1, 0.05, 0.05, 0.0];
 
@@ -84,6 +87,9 @@ impl Machine for SimNode {
             available: self.available,
         };
         self.machine.handle(now, Input::Renew(usage));
+        if self.machine.needs_leader() {
+            self.machine.handle(now, Input::Leader(name(LEADER)));
+        }
     }
 
     fn poll_output(&mut self) -> Option<Self::Output> {
