@@ -29,9 +29,9 @@ pub enum CacheError {
     /// The load produced no value, and nothing was stored.
     #[error(transparent)]
     Load(#[from] LoadError),
-    /// These hosts did not confirm the invalidation in time, and may serve the old value until it
-    /// reaches them or expires. It is still retransmitted, so a retry is needed only to learn when
-    /// it is complete.
+    /// These hosts did not confirm the invalidation in time or were recently lost, and may serve
+    /// the old value until it reaches them or expires. It is still retransmitted, so a retry is
+    /// needed only to learn when it is complete.
     #[error(
         "the invalidation was not confirmed by {}, which may still serve the old value",
         .0.join(", ")

@@ -175,7 +175,7 @@ impl Host for CacheHost {
             .peers
             .follow_members(ctx, |change| match change {
                 MemberChange::Members(names) => Some(DriverMsg::Input(Input::Members(names))),
-                MemberChange::Left(_) => None,
+                MemberChange::Left(name) => Some(DriverMsg::Input(Input::Left(name))),
                 // The cache keeps its last view, to serve requests during a shutdown.
                 MemberChange::LocalLeft => Some(DriverMsg::Host(HostMsg::Left)),
             })

@@ -42,6 +42,9 @@ pub(super) struct Peer {
     /// The sequence number of the last local invalidation that did not wait for the peer. `None` if
     /// the peer is not a member or has timed out.
     pub(super) live_since: Option<u64>,
+    /// Whether it has stopped being live without leaving. It may still serve values on the other
+    /// side of a partition.
+    pub(super) is_lost: bool,
 }
 
 impl Peer {

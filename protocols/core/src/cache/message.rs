@@ -66,6 +66,8 @@ pub enum LoadError {
 pub enum Input<N, V, G, I> {
     /// The members of the cluster have changed to these.
     Members(BTreeSet<N>),
+    /// This member has left gracefully, so it serves no more values.
+    Left(N),
     /// A message has arrived from the given node.
     Message(N, Message<V>),
     /// A caller asks this node for a key. Answered by [`Output::Respond`].
@@ -92,7 +94,7 @@ pub enum Output<N, V, G, I> {
         caller: I,
         /// The other hosts that have applied the invalidation.
         confirmed: Vec<N>,
-        /// The hosts that did not confirm it in time.
+        /// The hosts that did not confirm it in time, or were recently lost.
         unconfirmed: Vec<N>,
     },
     /// The hosts have changed. Route further gets by this placement.

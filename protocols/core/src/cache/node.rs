@@ -63,6 +63,8 @@ struct PendingInvalidation<N, I> {
     sequence: u64,
     deadline: Duration,
     peers: Vec<N>,
+    /// The hosts that were lost already, for which it does not wait.
+    lost: Vec<N>,
     caller: I,
 }
 
@@ -279,10 +281,12 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
             self.send_invalidations(node);
         }
 
+        let lost = self.peers.iter().filter(|(_, peer)| peer.is_lost);
         self.pending.push_back(PendingInvalidation {
             sequence: self.log.last(),
             deadline: now + self.config.invalidation_timeout(),
             peers,
+            lost: lost.map(|(node, _)| node.clone()).collect(),
             caller,
         });
 
@@ -307,7 +311,7 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
         };
 
         while let Some(pending) = self.pending.pop_front_if(is_finished) {
-            let peers = pending.peers.into_iter();
+            let peers = pending.peers.into_iter().chain(pending.lost);
             let (confirmed, unconfirmed): (Vec<_>, Vec<_>) =
                 peers.partition(|node| has_confirmed(node, pending.sequence));
             if !unconfirmed.is_empty() {
@@ -419,7 +423,9 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> CacheNode<N, S, G, I> {
         for (node, peer) in &mut self.peers {
             let is_heard = now < peer.heard_at + self.config.host_timeout();
             let since = peer.live_since.unwrap_or_else(|| self.log.last());
-            peer.live_since = (is_heard && self.members.contains(node)).then_some(since);
+            let is_live = is_heard && self.members.contains(node);
+            peer.is_lost = !is_live && (peer.is_lost || peer.live_since.is_some());
+            peer.live_since = is_live.then_some(since);
         }
 
         let hosts = self
@@ -478,6 +484,13 @@ impl<N: Ord + Hash + Clone, S: Store, G, I> Machine for CacheNode<N, S, G, I> {
                 self.members = members;
                 self.members.remove(&self.id);
                 self.heartbeat(now);
+            }
+            Input::Left(node) => {
+                self.members.remove(&node);
+                self.update_hosts(now);
+                if let Some(peer) = self.peers.get_mut(&node) {
+                    peer.is_lost = false;
+                }
             }
             Input::Message(from, message) => self.receive(now, from, message),
             Input::Get(key, caller) => self.get(now, key, caller),

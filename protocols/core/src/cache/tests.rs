@@ -404,3 +404,40 @@ fn staleness_is_bounded_under_random_faults() {
         ]);
     }
 }
+
+#[test]
+fn lost_host_is_unconfirmed_for_a_ttl_unless_it_has_left() {
+    let [caller, others @ ..] = NODES;
+    let is_confirmed = |scenario: &mut Scenario| {
+        let invalidate = Input::Invalidate(KEYS[0].to_owned(), (0, 0));
+        scenario.world.input(caller, invalidate);
+        scenario.world.run(4 * HEARTBEAT_INTERVAL);
+
+        let events = scenario.world.take_events();
+        let [(_, _, Event::Invalidated(_, _, is_complete))] = events[..] else {
+            panic!("the invalidation has not ended");
+        };
+        is_complete
+    };
+
+    for has_left in [false, true] {
+        let mut scenario = Scenario::new(1);
+        scenario.check_repair();
+        assert!(is_confirmed(&mut scenario));
+
+        let [lost, remaining @ ..] = others;
+        scenario.world.inject(Fault::Partition([lost].into()));
+        scenario
+            .world
+            .input(caller, Input::Members(remaining.into()));
+        if has_left {
+            scenario.world.input(caller, Input::Left(lost));
+        }
+
+        for _ in 0..3 {
+            assert_eq!(is_confirmed(&mut scenario), has_left);
+        }
+        scenario.world.run(2 * TTL);
+        assert!(is_confirmed(&mut scenario));
+    }
+}

@@ -473,7 +473,8 @@ fn partitioned_host_is_stale_until_the_ttl_or_the_repair() {
         assert_eq!(version(&primary).await, 1);
 
         database.write();
-        other.invalidate(&tea()).await.unwrap();
+        let error = other.invalidate(&tea()).await.unwrap_err();
+        assert!(matches!(&error, CacheError::Unconfirmed(hosts) if *hosts == [format!("n{node}")]));
         assert_eq!(version(&primary).await, 1);
 
         sim.heal(&Partition(vec![node]));
