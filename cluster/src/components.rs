@@ -700,8 +700,8 @@ impl Cluster {
     /// See `docs/protocols/crdt.md`.
     ///
     /// Unless `config` lists initial nodes, its voters are those of the cluster, or are kept in
-    /// etcd or PostgreSQL. A durable replicator uses a node-local [journal](Self::journal). See
-    /// `docs/protocols/crdt.md#voters`.
+    /// etcd or PostgreSQL: see `docs/protocols/crdt.md#voters`. The values are stored in a
+    /// node-local [journal](Self::journal), if the node can have one.
     ///
     /// # Errors
     ///

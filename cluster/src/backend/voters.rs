@@ -11,7 +11,9 @@ use greenroom::Failure;
 #[cfg(feature = "crdt")]
 use greenroom_protocols::Membership;
 #[cfg(feature = "crdt")]
-use greenroom_protocols::crdt::{Crdt, Data, Replicator, ReplicatorConfig, ReplicatorExt};
+use greenroom_protocols::crdt::{
+    Crdt, Data, Replicator, ReplicatorConfig, ReplicatorExt, ValueStorage,
+};
 
 #[cfg(feature = "paxos")]
 use greenroom_protocols::journal::Journal;
@@ -80,11 +82,16 @@ impl Backend {
         name: &str,
         mut config: ReplicatorConfig,
     ) -> Result<Replicator<K, T>, Failure> {
-        let journal = config
-            .values()
-            .is_durable
-            .then(|| self.journal(&format!("greenroom/replicator/{name}")))
-            .transpose()?;
+        let journal = || self.journal(&format!("greenroom/replicator/{name}"));
+        let journal = match config.values().storage {
+            ValueStorage::Memory => None,
+            // A node with only an election opens no files.
+            ValueStorage::JournalIfAny => journal().ok().filter(|_| self.has_logs()),
+            ValueStorage::Journal => Some(journal()?),
+        };
+        if journal.is_some() {
+            config = config.with_journal();
+        }
 
         match &self.providers.logs {
             _ if !config.values().initial_nodes.is_empty() => {}

@@ -5,7 +5,7 @@ use std::time::Duration;
 use greenroom_machine::NodeName;
 
 use crate::cache::DistributedCacheConfig;
-use crate::crdt::replicator::ReplicatorConfig;
+use crate::crdt::replicator::{ReplicatorConfig, ValueStorage};
 use crate::gossip::GossipConfig;
 use crate::raft::RaftConfig;
 use crate::sharding::ShardingConfig;
@@ -38,7 +38,7 @@ values!(DistributedCacheConfig => DistributedCacheValues {
 });
 
 values!(ReplicatorConfig => ReplicatorValues {
-    is_durable: bool,
+    storage: ValueStorage,
     initial_nodes: Vec<NodeName>,
     request_timeout: Duration,
 });

@@ -10,7 +10,7 @@ use greenroom::supervision::RestartType;
 use greenroom_machine::{Machine, NodeGeneration, NodeName};
 use greenroom_protocols_core::crdt::CrdtReplicaId;
 use greenroom_protocols_core::crdt::replicator::{
-    Codec, CrdtConsistency, Input, Replicator, ReplicatorConfig, ReplicatorError,
+    Codec, CrdtConsistency, Input, Replicator, ReplicatorConfig, ReplicatorError, ValueStorage,
 };
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -63,7 +63,7 @@ impl AnyReplicator {
             let replica = CrdtReplicaId::new(id.name, generation);
             let mut machine = Replicator::new(replica, now, config.clone(), codec)?;
 
-            let journal = if config.values().is_durable {
+            let journal = if config.values().storage == ValueStorage::Journal {
                 let journal = journal.ok_or(StartError::NoJournal)?;
                 let owner = format!("replicator {name:?} of {kind}");
                 let journal = journal.claim(&owner).await?;

@@ -16,7 +16,7 @@ mod golden_tests;
 pub use error::StartError;
 #[doc(inline)]
 pub use greenroom_protocols_core::crdt::replicator::{
-    CrdtConsistency, ReplicatorConfig, ReplicatorError,
+    CrdtConsistency, ReplicatorConfig, ReplicatorError, ValueStorage,
 };
 #[doc(inline)]
 pub use greenroom_protocols_core::crdt::{

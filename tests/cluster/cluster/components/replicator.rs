@@ -285,7 +285,7 @@ fn only_the_side_with_most_voters_has_a_majority_after_restarts() {
 #[test]
 #[cfg_attr(not(feature = "long"), ignore = "long")]
 fn node_that_lost_its_state_does_not_reuse_its_slot() {
-    let config = ReplicatorConfig::default().prune_after(Duration::from_secs(20));
+    let config = ReplicatorConfig::in_memory().prune_after(Duration::from_secs(20));
     simulate::<GCounter>(3, config, async |sim| {
         sim.node(0).await.update(KEY, 5, All).await.unwrap();
         sim.inject(Partition(vec![0]));
@@ -335,7 +335,7 @@ fn absent_node_is_pruned_only_after_removal_and_can_still_return() {
 #[test]
 #[cfg_attr(not(feature = "long"), ignore = "long")]
 fn value_larger_than_a_message_reaches_a_restarted_node() {
-    simulate::<GSet<String>>(5, ReplicatorConfig::default(), async |sim| {
+    simulate::<GSet<String>>(5, ReplicatorConfig::in_memory(), async |sim| {
         for letter in ["a", "b", "c", "d", "e", "f"] {
             let element = letter.repeat(900_000);
             sim.node(0).await.update(KEY, element, All).await.unwrap();
@@ -358,9 +358,9 @@ fn value_larger_than_a_message_reaches_a_restarted_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn durable_values_survive_a_restart_and_refuse_another_type() {
+async fn values_survive_a_restart_by_default_and_refuse_another_type() {
     let mut deployment = Deployment::default();
-    let config = ReplicatorConfig::durable;
+    let config = ReplicatorConfig::default;
 
     // One of three voters, so there is no Raft quorum.
     let node = deployment.start("n1").await;

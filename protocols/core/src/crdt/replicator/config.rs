@@ -12,12 +12,23 @@ const MAX_CHUNK_BYTES: usize = 2 << 20;
 /// The longest duration, which keeps all deadlines representable.
 const MAX_DURATION: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
+/// Where a replicator keeps its values.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ValueStorage {
+    /// Only in memory.
+    Memory,
+    /// In memory, unless the host has a journal and [requires](ReplicatorConfig::with_journal) it.
+    JournalIfAny,
+    /// In a journal, without which the replicator does not start.
+    Journal,
+}
+
 /// The configuration of a replicator. Use the same one on all nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 #[non_exhaustive]
 pub struct ReplicatorConfig {
-    pub(crate) is_durable: bool,
+    pub(crate) storage: ValueStorage,
     pub(crate) initial_nodes: Vec<NodeName>,
     pub(crate) request_timeout: Duration,
     pub(crate) retransmit_interval: Duration,
@@ -31,7 +42,7 @@ pub struct ReplicatorConfig {
 impl Default for ReplicatorConfig {
     fn default() -> Self {
         Self {
-            is_durable: false,
+            storage: ValueStorage::JournalIfAny,
             initial_nodes: Vec::new(),
             request_timeout: Duration::from_secs(5),
             retransmit_interval: Duration::from_millis(250),
@@ -45,13 +56,31 @@ impl Default for ReplicatorConfig {
 }
 
 impl ReplicatorConfig {
-    /// Returns the default configuration, except that the values are written to this node's disk
-    /// before a write is acknowledged. By default, they are only in memory.
+    /// Returns the default configuration, except that a node without a journal is refused. By
+    /// default, such a node keeps the values only in memory, and any other acknowledges a write
+    /// once it is in its journal.
     pub fn durable() -> Self {
+        Self::default().with_journal()
+    }
+
+    /// Returns the default configuration, except that the values are only in memory. Writes do not
+    /// wait for a disk, and are lost if all nodes that have them restart.
+    pub fn in_memory() -> Self {
         Self {
-            is_durable: true,
+            storage: ValueStorage::Memory,
             ..Self::default()
         }
+    }
+
+    /// Makes the replicator durable.
+    #[doc(hidden)]
+    pub const fn with_journal(mut self) -> Self {
+        self.storage = ValueStorage::Journal;
+        self
+    }
+
+    pub(crate) const fn is_durable(&self) -> bool {
+        matches!(self.storage, ValueStorage::Journal)
     }
 
     /// Sets the voters. They count toward quorums even before this node has heard of them, and

@@ -259,7 +259,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
     }
 
     pub(super) fn append(&mut self, record: Bytes, origin: Option<u64>) {
-        if self.config.is_durable {
+        if self.config.is_durable() {
             self.disk.unwritten.push(record.clone());
         }
         self.log.push(record, origin, self.config.max_log_bytes);

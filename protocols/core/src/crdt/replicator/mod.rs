@@ -26,7 +26,7 @@ mod value;
 #[cfg(test)]
 mod golden_tests;
 
-pub use config::ReplicatorConfig;
+pub use config::{ReplicatorConfig, ValueStorage};
 pub use machine::{Input, Output, Replicator, Stats};
 pub use message::{Codec, Message, Record};
 pub use requests::{CrdtConsistency, ReplicatorError};

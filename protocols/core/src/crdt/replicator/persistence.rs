@@ -72,7 +72,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
 
     /// Returns whether the log up to `position` is durable, or does not have to be.
     pub(super) const fn is_stored(&self, position: u64) -> bool {
-        !self.config.is_durable || self.disk.position >= position
+        !self.config.is_durable() || self.disk.position >= position
     }
 
     pub(super) fn output_once_stored(&mut self, output: Output<K>) {

@@ -102,7 +102,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
         // An update that has timed out is no longer a request, but still waits for a stalled disk.
         let admitted = if self.disk.unwritten_updates >= 2 * MAX_REQUESTS {
             Err(ReplicatorError::Overloaded)
-        } else if self.config.is_durable || consistency != CrdtConsistency::Local {
+        } else if self.config.is_durable() || consistency != CrdtConsistency::Local {
             self.check_capacity(consistency)
         } else {
             Ok(())
@@ -185,7 +185,7 @@ impl<K: Clone + Ord, T: Value> Replicator<K, T> {
             self.append(bytes, None);
         }
 
-        if self.config.is_durable && self.log.head() > head {
+        if self.config.is_durable() && self.log.head() > head {
             self.disk.unwritten_updates += 1;
         }
 

@@ -12,7 +12,7 @@ use greenroom_support::effort;
 use serde::{Deserialize, Serialize};
 
 use super::super::replicator::{
-    CrdtConsistency, Input, Message, Output, Replicator, ReplicatorConfig,
+    CrdtConsistency, Input, Message, Output, Replicator, ReplicatorConfig, ValueStorage,
 };
 use super::*;
 use crate::test_support::ms;
@@ -118,7 +118,10 @@ type Done = Option<(u64, Vec<Op>)>;
 impl SimNode {
     fn boot(boot: &Boot<Vec<u8>>, mode: Mode) -> Self {
         let config = ReplicatorConfig {
-            is_durable: mode != Mode::Volatile,
+            storage: match mode {
+                Mode::Volatile => ValueStorage::Memory,
+                _ => ValueStorage::Journal,
+            },
             initial_nodes: (0..3).map(node_name).collect(),
             request_timeout: ms(300),
             retransmit_interval: ms(40),
