@@ -84,7 +84,8 @@ pub enum TransactionError {
         /// The reason the participant voted no.
         reason: NoVoteReason,
     },
-    /// This participant did not vote within `prepare_timeout`. The transaction was aborted.
+    /// This participant did not vote within `prepare_timeout`, or was not running. The transaction
+    /// was aborted.
     #[error("transaction aborted: timed out waiting for the vote of {0}")]
     PrepareTimeout(String),
     /// The coordinator has too many transactions in flight. The transaction was not started.
@@ -320,7 +321,8 @@ impl<'a> Transaction<'a> {
     /// [`TwoPhaseConfig::presumption`]).
     ///
     /// After a lock conflict, the transaction is retried until [`TwoPhaseConfig::prepare_timeout`]
-    /// has elapsed. A shutdown gives it half of the system's
+    /// has elapsed. For that time it also waits, without any lock, for a participant that is not
+    /// running or whose node is down. A shutdown gives it half of the system's
     /// [`stop_grace`](System::stop_grace) to collect its votes, and then aborts it.
     ///
     /// # Errors
@@ -358,14 +360,15 @@ impl<'a> Transaction<'a> {
             loop {
                 let outcome = self.coordinator.commit(self.operations.clone()).await;
 
-                let is_conflict = matches!(
+                // A timeout that comes before the limit is that of a participant which is absent.
+                let is_transient = matches!(
                     outcome,
                     Err(TransactionError::Refused {
                         reason: NoVoteReason::LockConflict,
                         ..
-                    })
+                    } | TransactionError::PrepareTimeout(_))
                 );
-                if !is_conflict || retry.is_expired() {
+                if !is_transient || retry.is_expired() {
                     let mut outcomes = self.coordinator.outcomes.lock();
                     match outcome {
                         Ok(()) => outcomes.committed += 1,
@@ -549,6 +552,12 @@ impl Host for CoordinatorHost {
                 None
             }
             CoordinatorMsg::Commit(CommitRequest { operations, reply }) => {
+                // The others would hold their locks while the transaction waits for that one.
+                if let Some(absent) = self.directory.find_absent(operations.keys()) {
+                    reply.send(Err(CommitError::PrepareTimeout(absent)));
+                    return Ok(None);
+                }
+
                 self.last_request_id += 1;
                 let id = self.last_request_id;
                 self.waiters.insert(id, reply);

@@ -206,8 +206,18 @@ impl EndpointDirectory {
         }
     }
 
+    /// Returns one of `names` that is not running, or whose node has been declared down.
+    pub(super) fn find_absent<'a>(
+        &mut self,
+        mut names: impl Iterator<Item = &'a EndpointName>,
+    ) -> Option<EndpointName> {
+        let absent = names.find(|name| !self.peers.contains_key(*name))?;
+        self.report_missing(absent);
+        Some(Arc::clone(absent))
+    }
+
     fn report_missing(&mut self, endpoint: &str) {
-        logging::debug!(endpoint, "dropped 2PC message to an unknown endpoint");
+        logging::debug!(endpoint, "a two-phase commit endpoint is not running");
 
         let now = Instant::now();
         let first = match self.undeliverable {

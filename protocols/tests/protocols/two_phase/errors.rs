@@ -77,13 +77,13 @@ fn abort_error_names_the_participant_and_reason() {
             .await;
         assert_eq!(next, Ok(()));
 
-        // A sole participant decides by itself, so it may have committed.
+        // A sole participant decides by itself, but this one was never asked.
         let one_phase = coordinator
             .begin()
             .enlist(&absent, &adjust(5))
             .commit()
             .await;
-        assert_eq!(one_phase, Err(TransactionError::Unknown));
+        assert_eq!(one_phase, missing);
 
         let invalid_key = ParticipantKey::from_static("x'; DROP TABLE accounts; --");
         let message = commit_error(coordinator.begin().enlist(&invalid_key, &adjust(5))).await;

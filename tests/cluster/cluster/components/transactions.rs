@@ -135,8 +135,18 @@ fn lost_participant_blocks_only_its_own_part() {
         let error = transfer(coordinator.clone(), "south").await.unwrap_err();
         assert_eq!(error, TransactionError::PrepareTimeout("south".to_owned()));
 
-        transfer(coordinator, "east").await.unwrap();
+        transfer(coordinator.clone(), "east").await.unwrap();
         assert_eq!(north.cents().await, -15);
+
+        // Once its node is down, a transaction that waits for it has no lock.
+        sleep(Duration::from_secs(30)).await;
+        let waiting = tokio::spawn(transfer(coordinator.clone(), "south"));
+        sleep(Duration::from_secs(1)).await;
+        assert!(!north.is_in_doubt().await);
+
+        transfer(coordinator, "east").await.unwrap();
+        assert!(!waiting.is_finished());
+        assert_eq!(waiting.await.unwrap(), Err(error));
     });
 }
 
