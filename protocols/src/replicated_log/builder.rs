@@ -50,6 +50,7 @@ use super::replica::pending_requests::PendingRequests;
 use super::replica::repair::{Repair, has_other_voter};
 use super::replica::shared_raft::SharedRaft;
 use super::replica::stale_journal::StaleJournalDetector;
+use super::replica::waiting_learners::WaitingLearners;
 use super::snapshot::damage::Damage;
 use super::snapshot::file::at;
 use super::snapshot::progress::Snapshots;
@@ -618,6 +619,7 @@ impl ReplicaOptions {
             has_lowered_timeout: recovered.has_lowered_timeout,
             disk_watchdog: DiskWatchdog::default(),
             replacement: StaleJournalDetector::default(),
+            waiting_learners: WaitingLearners::default(),
             learners: self.learner_timeout.map(LearnerExpiry::new),
             publisher: None,
             logger,

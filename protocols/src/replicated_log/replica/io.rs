@@ -29,6 +29,7 @@ use super::pending_requests::{PendingRequest, PendingRequests, ProposeReply, Rea
 use super::repair::{Repair, Verified, VerifyReply};
 use super::shared_raft::{ReplicaCore, SharedRaft};
 use super::stale_journal::StaleJournalDetector;
+use super::waiting_learners::WaitingLearners;
 use crate::compact_encoding::Opaque;
 use crate::event_publisher::EventPublisher;
 use crate::host::{Driver, DriverMsg, Host, are_descriptors_exhausted};
@@ -158,6 +159,7 @@ pub(crate) struct ReplicaHost {
     pub(crate) replacement: StaleJournalDetector,
     /// `None` if learners stay members while they are not running.
     pub(crate) learners: Option<LearnerExpiry>,
+    pub(crate) waiting_learners: WaitingLearners,
     pub(crate) publisher: Option<ActorRef<RaftEvent>>,
     pub(crate) logger: ReplicaLogger,
     pub(crate) stats: ReplicaStats,

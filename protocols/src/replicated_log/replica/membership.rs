@@ -52,25 +52,42 @@ impl ReplicaHost {
     /// Adds a new replica to the Raft group, replacing any earlier replica on the same node, such
     /// as one that lost its journal. A voter is first added as a staging member, which does not
     /// vote until it has caught up. The joiner retries until it is added.
+    ///
+    /// Only one change runs at a time, so each also adds the learners that have asked meanwhile.
     pub(super) fn handle_join(
         &mut self,
         (joiner, requested_kind): &(ReplicaId, MemberKind),
         raft: &Raft<Bytes>,
     ) -> Option<Input<Bytes>> {
         let current = raft.configuration();
-        if !raft.is_leader() || current.is_joint() || current.kind_of(joiner).is_some() {
+        if !raft.is_leader() || current.kind_of(joiner).is_some() {
             return None;
+        }
+
+        let term = raft.last_entry_id().term;
+        if current.is_joint() || !raft.is_configuration_committed() {
+            if *requested_kind == MemberKind::Learner {
+                self.waiting_learners.add(term, joiner.clone());
+            }
+            return None;
+        }
+
+        let mut members = BTreeMap::new();
+        for (node, learner) in self.waiting_learners.take(term) {
+            members.insert(node, (learner, MemberKind::Learner));
+        }
+
+        // A waiting learner replaces no replica. It does that with a request of its own.
+        for (replica, kind) in current.members() {
+            members.insert(replica.node.clone(), (replica.clone(), kind));
         }
 
         let kind = match requested_kind {
             MemberKind::Voter => MemberKind::Staging,
             kind => *kind,
         };
-        let others = current
-            .members()
-            .filter(|(replica, _)| replica.node != joiner.node)
-            .map(|(replica, kind)| (replica.clone(), kind));
-        let members = Configuration::new(others.chain([(joiner.clone(), kind)])).ok()?;
+        members.insert(joiner.node.clone(), (joiner.clone(), kind));
+        let members = Configuration::new(members.into_values()).ok()?;
 
         // No reply is needed: the joiner learns the result from the log.
         let ignore_result = PendingRequest::Read(Box::new(|_| {}));

@@ -12,3 +12,4 @@ pub(super) mod pending_requests;
 pub(super) mod repair;
 pub(super) mod shared_raft;
 pub(super) mod stale_journal;
+pub(super) mod waiting_learners;

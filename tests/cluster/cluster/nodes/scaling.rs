@@ -7,7 +7,7 @@ use greenroom_protocols::replicated_log::{
     KeyValue, KvCommand, ProposeError, ReplicatedLog, ReplicatedLogExt,
 };
 use greenroom_support::wait::eventually;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::shop::{Deployment, VOTERS, add, counters, stop, wait_until_ready};
 
@@ -75,4 +75,18 @@ async fn log_that_a_rollout_adds_has_no_leader_until_the_last_voter_opens_it() {
     let is_available = async || logs[0].propose(&put).await.is_ok();
     eventually("the first handle works", is_available).await;
     assert!(nodes[0].log::<KeyValue>("kv").await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
+async fn learners_that_start_together_are_admitted_together() {
+    let learners = (4..=15).map(|number| &*format!("n{number}").leak());
+    let names: Vec<&str> = VOTERS.into_iter().chain(learners).collect();
+
+    let started_at = Instant::now();
+    let nodes = Deployment::default().start_all(&names).await;
+    wait_until_ready(&nodes).await;
+
+    let elapsed = started_at.elapsed();
+    assert!(elapsed < Duration::from_secs(5), "{elapsed:?}");
 }
