@@ -67,8 +67,8 @@ impl Lock {
 
     /// Like [`run`](Self::run), but returns `None` without running `task` if the lock is held.
     ///
-    /// The nodes share no clock, so a node takes the lock of a crashed holder only if it has
-    /// already found that lease at least one TTL earlier.
+    /// The lock of a crashed holder counts as held until the log's leader has seen it unrenewed for
+    /// its TTL, which takes up to 3 s more.
     ///
     /// ```no_run
     /// # async fn demo(lock: greenroom::cluster::Lock) -> Result<(), greenroom::lock::LockError> {

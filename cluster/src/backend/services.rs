@@ -15,7 +15,7 @@ use greenroom::Failure;
 use greenroom_durable::store::ReplicatedEntityStore;
 use greenroom_protocols::Membership;
 use greenroom_protocols::host::Retry;
-use greenroom_protocols::lock::{Locks, release_at_shutdown};
+use greenroom_protocols::lock::{Locks, expire_leases, release_at_shutdown};
 use greenroom_protocols::replicated_log::{
     LogProxy, MemberKind, ProposeError, RaftStatus, ReplicatedLog, StateMachine,
 };
@@ -83,6 +83,8 @@ impl Providers {
         let log = self.start_replica(id).await?;
         if let Some(locks) = as_lock_table(&log) {
             release_at_shutdown(locks).await?;
+            let expiry = expire_leases(locks.clone());
+            self.local.tasks.spawn("expiry of locks", expiry);
         }
 
         self.register_log(id.name(), &log);

@@ -14,6 +14,7 @@
 
 mod claim;
 mod error;
+mod expiry;
 mod run;
 mod seen_leases;
 mod shutdown;
@@ -23,6 +24,7 @@ mod table;
 pub(crate) use claim::HeldLock;
 pub use claim::LockLease;
 pub use error::LockError;
+pub use expiry::expire_leases;
 pub use run::{try_with_lock, with_lock};
 pub use shutdown::release_at_shutdown;
 pub(crate) use standby::{acquire_unless_in_use, acquire_when_free};

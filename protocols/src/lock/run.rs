@@ -58,8 +58,8 @@ pub async fn with_lock<R>(
 
 /// Like [`with_lock`], but returns `None` without running `task` if the lock is held.
 ///
-/// The nodes share no clock, so a node takes the lock of a crashed holder only if it has already
-/// found that lease at least one TTL earlier.
+/// The lock of a crashed holder counts as held until the log's leader has seen it unrenewed for
+/// its TTL, which takes up to 3 s more.
 ///
 /// # Errors
 ///

@@ -60,11 +60,32 @@ pub enum LockCommand {
     /// Gives up the claim of the given ticket. If it had the lock, that is reserved for the next
     /// waiter.
     Release(String, u64),
+    /// Releases the lock if it still has the given holder, whose lease has expired.
+    Expire(String, Holder),
 }
 
 impl Locks {
     pub(super) fn holder(&self, name: &str) -> Option<Holder> {
         self.holders.get(name).copied()
+    }
+
+    pub(super) fn holders(&self) -> BTreeMap<String, Holder> {
+        self.holders.clone()
+    }
+
+    /// Takes the lock `name` from `holder`, and reserves it for the next waiter. Returns the epoch
+    /// that has ended.
+    fn release(&mut self, name: String, holder: Holder) -> u64 {
+        match holder.next {
+            Some(next) => {
+                self.grant(name, next.ticket, next.claim_within, None);
+            }
+            None => {
+                self.holders.remove(&name);
+            }
+        }
+
+        holder.epoch
     }
 
     /// Gives the lock `name` to `ticket`, and returns its epoch.
@@ -133,18 +154,13 @@ impl StateMachine for Locks {
                     return Err(Some(*holder));
                 }
 
-                let Holder { epoch, next, .. } = *holder;
-                match next {
-                    Some(next) => {
-                        self.grant(name, next.ticket, next.claim_within, None);
-                    }
-                    None => {
-                        self.holders.remove(&name);
-                    }
-                }
-
-                Ok(epoch)
+                let holder = *holder;
+                Ok(self.release(name, holder))
             }
+            LockCommand::Expire(name, expired) => match self.holder(&name) {
+                Some(holder) if holder.is_same_lease(&expired) => Ok(self.release(name, holder)),
+                holder => Err(holder),
+            },
         }
     }
 }
@@ -186,6 +202,26 @@ mod tests {
             assert_eq!(locks.apply(acquire(2, holder)), Ok(2));
             assert!(locks.apply(renew.clone()).is_err());
         }
+    }
+
+    #[test]
+    fn only_an_unrenewed_lease_expires() {
+        let expire = |locks: &Locks| {
+            let holder = locks.holder("report").expect("the lock is held");
+            LockCommand::Expire("report".to_owned(), holder)
+        };
+        let mut locks = Locks::default();
+        assert_eq!(locks.apply(acquire(1, None)), Ok(1));
+
+        let outdated = expire(&locks);
+        assert_eq!(
+            locks.apply(LockCommand::Renew("report".to_owned(), 1)),
+            Ok(1)
+        );
+        assert!(locks.apply(outdated).is_err());
+
+        assert_eq!(locks.apply(expire(&locks)), Ok(1));
+        assert!(locks.holders.is_empty());
     }
 
     #[test]

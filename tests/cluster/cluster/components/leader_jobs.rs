@@ -9,12 +9,13 @@ use greenroom::cluster::Lock;
 use greenroom::lock::LockError;
 use greenroom::prelude::*;
 use greenroom::replicated_log::Leadership;
+use greenroom::testkit::ClusterFault::Crash;
 use greenroom_support::logs::{Filter, Logs};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tracing::Level;
 
-use crate::shop::{Deployment, VOTERS, stop, wait_until_ready};
+use crate::shop::{Deployment, VOTERS, simulation, stop, wait_until_ready};
 
 const SECOND: Duration = Duration::from_secs(1);
 const TTL: Duration = Duration::from_secs(60);
@@ -163,6 +164,36 @@ async fn held_lock_is_not_tried_successfully_and_cannot_be_awaited_by_its_holder
     // The attempts that gave up have left no reservation.
     let third = nodes[2].lock("import").await.unwrap();
     assert_eq!(third.try_run(TTL, async |_| 7).await, Ok(Some(7)));
+}
+
+#[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
+fn lock_of_a_crashed_holder_is_free_after_its_ttl_without_a_waiter() {
+    const TTL: Duration = Duration::from_secs(10);
+
+    let nodes = simulation(3, async |cluster: Cluster| {
+        cluster.lock("import").await.expect("the node runs")
+    });
+    nodes.run(0..1, async |sim| {
+        let holder = sim.call(0, async |lock| {
+            lock.run(TTL, async |_| pending::<()>().await).await
+        });
+        let others = async {
+            // The leader leaves a renewed lease alone.
+            sleep(2 * TTL).await;
+            let tried = sim.node(1).await.try_run(TTL, async |_| ()).await;
+            assert_eq!(tried, Ok(None));
+
+            // This node has never seen the lease.
+            sim.inject(Crash(0));
+            sleep(TTL + 5 * SECOND).await;
+            let tried = sim.node(2).await.try_run(TTL, async |_| ()).await;
+            assert_eq!(tried, Ok(Some(())));
+        };
+
+        let (ended, ()) = join(holder, others).await;
+        assert_eq!(ended, None);
+    });
 }
 
 #[tokio::test(start_paused = true)]
