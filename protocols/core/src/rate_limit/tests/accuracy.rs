@@ -15,8 +15,11 @@ const fn secs(secs: u64) -> Duration {
 #[track_caller]
 fn assert_within_5_percent(case: &str, admitted: f64, expected: f64) {
     eprintln!("{case}: admitted {admitted:.3} of the limit, expected {expected:.3}");
-    let error = (admitted / expected - 1.0).abs();
-    assert!(error <= 0.05, "{case}: {admitted} instead of {expected}");
+    let error = (admitted - expected).abs();
+    assert!(
+        error <= 0.05 * expected,
+        "{case}: {admitted} instead of {expected}"
+    );
 }
 
 #[test]
