@@ -73,13 +73,18 @@ impl ReplicaHost {
         }
 
         let mut members = BTreeMap::new();
-        for (node, learner) in self.waiting_learners.take(term) {
-            members.insert(node, (learner, MemberKind::Learner));
-        }
-
-        // A waiting learner replaces no replica. It does that with a request of its own.
         for (replica, kind) in current.members() {
             members.insert(replica.node.clone(), (replica.clone(), kind));
+        }
+
+        // A voter is replaced only by a request of its own, so that a change never drops several.
+        for (node, learner) in self.waiting_learners.take(term) {
+            if members
+                .get(&node)
+                .is_none_or(|(_, kind)| *kind == MemberKind::Learner)
+            {
+                members.insert(node, (learner, MemberKind::Learner));
+            }
         }
 
         let kind = match requested_kind {

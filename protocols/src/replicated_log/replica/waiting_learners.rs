@@ -24,8 +24,8 @@ impl WaitingLearners {
         take(&mut self.by_node)
     }
 
-    /// Forgets the requests of earlier terms. Another leader may since have admitted their nodes,
-    /// and removed them again.
+    /// Forgets the requests of earlier terms. Another leader may since have admitted newer replicas
+    /// of their nodes, which they would replace.
     fn enter_term(&mut self, term: u64) {
         if self.term != term {
             self.term = term;
