@@ -59,7 +59,7 @@ impl EncodedBody {
         debug_assert_eq!(self.0[0], 0, "the body starts with an empty list");
 
         let end = self.0.len();
-        let introductions = scope.introduce_exports();
+        let introductions = mem::take(&mut scope.introductions);
         if introductions.is_empty() {
             postcard::to_extend(&scope.descriptors, &mut self.0).map_err(codec_error)?;
         } else {
@@ -112,7 +112,7 @@ pub(in crate::remote) struct CodecScope {
     /// The listed references and replies of a received message that the decoder passed over or
     /// rejected. The peer is asked to roll them back.
     pub(in crate::remote) skipped: Vec<Descriptor>,
-    /// When decoding, the hosts and grants of the message's references.
+    /// The hosts and grants of the message's references.
     pub(in crate::remote) introductions: Introductions,
     /// The ID of the reply that the sender awaits, if the message is an ask.
     pub(in crate::remote) ask_reply_id: Option<u64>,
@@ -208,18 +208,15 @@ impl CodecScope {
         (body, scope)
     }
 
-    /// Returns the introductions for the exports in the encoded message.
-    fn introduce_exports(&self) -> Introductions {
-        let mut introductions = Introductions::default();
-        for descriptor in &self.descriptors {
-            if let Descriptor::SenderHosted(export_id) = descriptor
-                && let Some(introduction) = self.association.exports.lock().introduction(export_id)
-            {
-                introductions.insert(*export_id, introduction);
-            }
+    /// Lists a reference that is being encoded, with the introduction of its export.
+    fn add_reference(&mut self, descriptor: Descriptor) {
+        if let Descriptor::SenderHosted(export_id) = descriptor
+            && let Some(introduction) = self.association.exports.lock().introduction(&export_id)
+        {
+            self.introductions.insert(export_id, introduction);
         }
 
-        introductions
+        self.descriptors.push_back(descriptor);
     }
 
     /// Decodes a body produced by [`encode`](Self::encode). If decoding fails on or skips any of
@@ -365,7 +362,7 @@ pub(in crate::remote) fn serialize_ref<S: Serializer>(
     with_side_effects(serializer, || {
         try_with_current(|scope| {
             let wire_ref = encode_ref(&scope.association)?;
-            scope.descriptors.push_back(Descriptor::from(&wire_ref));
+            scope.add_reference(Descriptor::from(&wire_ref));
             Ok(wire_ref)
         })
     })

@@ -77,7 +77,14 @@ pub(in crate::remote) struct ExportTable {
     /// Exports that are unreferenced but still have unhandled messages.
     released: BTreeSet<ExportId>,
     /// The actors that have terminated last, newest first.
-    terminated: VecDeque<(ExportId, Arc<Recipient>)>,
+    terminated: VecDeque<TerminatedExport>,
+}
+
+struct TerminatedExport {
+    id: ExportId,
+    recipient: Arc<Recipient>,
+    /// The export of an actor that has terminated already ends before its reference is encoded.
+    introduction: Option<Introduction>,
 }
 
 /// An exported actor. References to it can be in flight in both directions, so both nodes count
@@ -186,8 +193,10 @@ impl ExportTable {
     }
 
     pub(in crate::remote) fn introduction(&self, export_id: &ExportId) -> Option<Introduction> {
-        let grant = self.exports.get(export_id)?.grant.as_ref()?;
-        Some(grant.introduction.clone())
+        match self.exports.get(export_id) {
+            Some(export) => export.introduction(),
+            None => self.find_terminated(*export_id)?.introduction.clone(),
+        }
     }
 
     fn grants(&self) -> impl Iterator<Item = &Grant> {
@@ -336,16 +345,22 @@ impl ExportTable {
         let export = self.remove(&export_id)?;
 
         self.terminated.truncate(MAX_TERMINATED - 1);
-        let recipient = Arc::new(export.queue.recipient());
-        self.terminated.push_front((export_id, recipient));
+        self.terminated.push_front(TerminatedExport {
+            id: export_id,
+            recipient: Arc::new(export.queue.recipient()),
+            introduction: export.introduction(),
+        });
 
         Some(export)
     }
 
     /// Returns the actor that had the ID `export_id`, if it has terminated recently.
     pub(in crate::remote) fn terminated(&self, export_id: ExportId) -> Option<Arc<Recipient>> {
-        let (_, recipient) = self.terminated.iter().find(|(id, _)| *id == export_id)?;
-        Some(Arc::clone(recipient))
+        Some(Arc::clone(&self.find_terminated(export_id)?.recipient))
+    }
+
+    fn find_terminated(&self, export_id: ExportId) -> Option<&TerminatedExport> {
+        self.terminated.iter().find(|export| export.id == export_id)
     }
 
     pub(in crate::remote) fn len(&self) -> usize {
@@ -390,6 +405,10 @@ impl Export {
             sent_refs: 1,
             returning_refs: 0,
         }
+    }
+
+    fn introduction(&self) -> Option<Introduction> {
+        Some(self.grant.as_ref()?.introduction.clone())
     }
 
     /// Stops watching the actor on behalf of the peer.
