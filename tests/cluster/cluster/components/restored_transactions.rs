@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::prelude::*;
-use greenroom::testkit::ClusterFault::{Crash, Delay};
+use greenroom::testkit::ClusterFault::{Crash, Delay, Pause};
 use greenroom::testkit::{SimulatedCluster, Simulation};
 use greenroom::two_phase::{
     Decision, Participant, ParticipantKey, Presumption, TableOperation, TableTransaction,
     TransactionalTable, TwoPhaseConfig,
 };
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -82,7 +82,10 @@ async fn commit_at_south(sim: &SimulatedCluster<()>, moment: Backup) -> Vec<u8> 
     sleep(1_000 * MILLISECOND).await;
     back_up_at(Backup::BeforeTransfer).await;
 
-    sim.inject(Delay(2, 100 * MILLISECOND));
+    // South votes only after the backup. The logs may first need other leaders.
+    sim.inject(Pause(2));
+    sleep(1_500 * MILLISECOND).await;
+
     let transfer = coordinator
         .begin()
         .enlist(&NORTH, &Deposit("ann".into(), 30));
@@ -92,13 +95,17 @@ async fn commit_at_south(sim: &SimulatedCluster<()>, moment: Backup) -> Vec<u8> 
             sleep(MILLISECOND).await;
         }
         back_up_at(Backup::DuringVoting).await;
+
+        sim.inject(Delay(2, 100 * MILLISECOND));
+        sim.heal(&Pause(2));
         while !south.is_in_doubt().await {
             sleep(MILLISECOND).await;
         }
         sim.inject(Crash(1));
     };
-    let (committed, ()) = tokio::join!(transfer.commit(), crash);
+    let (committed, crashed) = tokio::join!(transfer.commit(), timeout(MINUTE / 6, crash));
     committed.unwrap();
+    crashed.expect("both participants prepare");
 
     sleep(3_000 * MILLISECOND).await;
     assert_eq!(south.balance().await, Some(-30));
