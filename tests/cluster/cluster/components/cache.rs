@@ -498,7 +498,8 @@ fn host_that_missed_too_many_invalidations_clears_its_store() {
         sim.inject(Partition(vec![node]));
         wait_for_hosts(&other, 2).await;
         database.write();
-        other.invalidate(&tea()).await.unwrap();
+        let error = other.invalidate(&tea()).await.unwrap_err();
+        assert!(matches!(error, CacheError::Unconfirmed(_)));
 
         let keys: Vec<_> = (0..200).map(|key| key.to_string()).collect();
         join_all(keys.iter().map(|key| other.invalidate(key))).await;

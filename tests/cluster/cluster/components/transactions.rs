@@ -168,20 +168,28 @@ async fn participant_on_a_journal_starts_only_on_the_node_that_has_its_data() {
     Wallet::open(&deployment.start("n1").await, "north").await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn shutdown_of_a_coordinator_aborts_a_transaction_that_cannot_finish() {
-    let nodes = Deployment::default().start_all(&VOTERS).await;
-    let north = Wallet::open(&nodes[0], "north").await;
-    let coordinator = nodes[1].coordinator().await.unwrap();
+#[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
+fn shutdown_of_a_coordinator_aborts_a_transaction_that_cannot_finish() {
+    simulate(async |sim, nodes| {
+        let north = Wallet::open(&nodes[0], "north").await;
+        let _south = Wallet::open(&nodes[4], "south").await;
+        let coordinator = nodes[3].coordinator().await.unwrap();
+        transfer(coordinator.clone(), "south").await.unwrap();
 
-    let stop_while_prepared = async {
-        eventually("north has prepared", async || north.is_in_doubt().await).await;
-        stop(&nodes[1]).await;
-    };
-    let (result, ()) = join(transfer(coordinator, "west"), stop_while_prepared).await;
+        // The vote of south is never delivered.
+        sim.inject(OneWayPartition(4, 3));
+        let stop_while_prepared = async {
+            eventually("north has prepared", async || north.is_in_doubt().await).await;
+            sim.inject(Stop(3));
+        };
+        let (result, ()) = join(transfer(coordinator, "south"), stop_while_prepared).await;
+        assert_eq!(result, Err(TransactionError::CoordinatorStopped));
 
-    assert_eq!(result, Err(TransactionError::CoordinatorStopped));
-    assert!(!north.is_in_doubt().await);
+        // A replacement of the coordinator would take much longer.
+        sleep(Duration::from_secs(1)).await;
+        assert!(!north.is_in_doubt().await);
+    });
 }
 
 #[test]
