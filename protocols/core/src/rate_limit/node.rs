@@ -15,7 +15,7 @@ use crate::config_error::ConfigError;
 /// The number of renewals per heartbeat. Heartbeats go to all members, so they are less frequent.
 const RENEWALS_PER_HEARTBEAT: u64 = 4;
 
-/// How long a node counts as being on the leader's side after it has last found that.
+/// How long a node relies on a report of the cluster's leader.
 const LEADER_MEMORY: Duration = Duration::from_secs(3);
 
 /// An input of a [`RateLimitNode`].
@@ -64,8 +64,8 @@ pub struct RateLimitNode {
     peers: Peers,
     pool: Pool,
     coordinator: NodeName,
-    /// Until then, this node knows that it reaches the cluster's leader.
-    with_leader_until: Duration,
+    /// The cluster's leader, and when it was reported.
+    leader: Option<(NodeName, Duration)>,
     is_leaving: bool,
     renewals: u64,
     renewed_at: Duration,
@@ -99,7 +99,7 @@ impl RateLimitNode {
             config,
             peers: Peers::default(),
             pool: Pool::default(),
-            with_leader_until: Duration::ZERO,
+            leader: None,
             is_leaving: false,
             renewals: 0,
             renewed_at: now,
@@ -155,12 +155,12 @@ impl RateLimitNode {
         self.peers.silent(self.renewed_at).next().is_some()
     }
 
-    fn on_leader(&mut self, now: Duration, leader: &NodeName) {
-        let is_reachable = self.peers.members().contains(leader)
-            && self.peers.silent(now).all(|peer| peer != leader);
-        if *leader == self.name || is_reachable {
-            self.with_leader_until = now + LEADER_MEMORY;
-        }
+    fn reaches_leader(&self, now: Duration) -> bool {
+        self.leader.as_ref().is_some_and(|(leader, reported_at)| {
+            let is_reachable = self.peers.members().contains(leader)
+                && self.peers.silent(now).all(|peer| peer != leader);
+            now < *reported_at + LEADER_MEMORY && (*leader == self.name || is_reachable)
+        })
     }
 
     /// Divides the shares that are no longer reserved among the other nodes. Silence can be a crash
@@ -172,7 +172,7 @@ impl RateLimitNode {
             return;
         }
 
-        if now < self.with_leader_until {
+        if self.reaches_leader(now) {
             self.peers.reclaim_all(now);
         } else {
             self.peers.reclaim_unused(now);
@@ -335,7 +335,7 @@ impl Machine for RateLimitNode {
                 members.retain(|member| *member != self.name);
                 self.peers.set_members(now, members);
             }
-            Input::Leader(leader) => self.on_leader(now, &leader),
+            Input::Leader(leader) => self.leader = Some((leader, now)),
             Input::Leave => {
                 self.is_leaving = true;
                 self.send_heartbeats();
