@@ -209,7 +209,7 @@ impl AnyActor for RemoteRef {
     }
 
     fn peer_name(&self) -> Option<&str> {
-        Some(self.target.node_name())
+        self.target.node_name()
     }
 
     fn environment(&self) -> &Arc<Environment> {

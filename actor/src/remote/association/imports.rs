@@ -340,13 +340,20 @@ impl Import {
             number: origin.number,
             key: random,
         };
-        let info = ActorInfo {
+        Self::new(id, export_id, self.info(), Some(origin.clone()))
+    }
+
+    /// Returns an import of the same actor under another ID, which belongs to no association.
+    pub(in crate::remote) fn with_id(&self, id: ActorId) -> Self {
+        Self::new(id, ExportId::NULL, self.info(), None)
+    }
+
+    pub(in crate::remote) fn info(&self) -> ActorInfo {
+        ActorInfo {
             fingerprint: self.fingerprint,
             recipient: Recipient::clone(&self.recipient),
             is_sharded: self.is_sharded,
-        };
-
-        Self::new(id, export_id, info, Some(origin.clone()))
+        }
     }
 
     /// Returns whether a reference with `key` and `fingerprint` allows what this import does.

@@ -6,6 +6,7 @@ use std::task::{Context, Poll};
 use super::MAX_ACTORS_FOR_MEMBERS;
 use super::drop_barrier::DropBarrier;
 use super::forwarding::route::Route;
+use super::forwarding::sharded::ShardedRoute;
 use super::hop::Hop;
 use super::imports::Import;
 use crate::environment::Environment;
@@ -19,6 +20,8 @@ pub(in crate::remote) enum Target {
     Direct(Hop),
     /// Through the node that has forwarded the reference, until the actor's node is connected.
     Forwarded(Arc<Route>),
+    /// Through any member that routes to the sharded actor.
+    Sharded(Arc<ShardedRoute>),
 }
 
 impl Target {
@@ -27,6 +30,7 @@ impl Target {
         match self {
             Self::Direct(hop) => &hop.import,
             Self::Forwarded(route) => &route.import,
+            Self::Sharded(route) => &route.import,
         }
     }
 
@@ -35,6 +39,7 @@ impl Target {
         match self {
             Self::Direct(hop) => Some(hop),
             Self::Forwarded(route) => route.direct(),
+            Self::Sharded(_) => None,
         }
     }
 
@@ -42,14 +47,16 @@ impl Target {
         match self {
             Self::Direct(hop) => &hop.association.environment,
             Self::Forwarded(route) => &route.environment,
+            Self::Sharded(route) => &route.environment,
         }
     }
 
-    /// Returns the name of the actor's node.
-    pub(in crate::remote) fn node_name(&self) -> &str {
+    /// Returns the name of the actor's node, unless it has no fixed one.
+    pub(in crate::remote) fn node_name(&self) -> Option<&str> {
         match self {
-            Self::Direct(hop) => hop.association.config.peer_name.as_str(),
-            Self::Forwarded(route) => &route.origin().host.process.name,
+            Self::Direct(hop) => Some(hop.association.config.peer_name.as_str()),
+            Self::Forwarded(route) => Some(&route.origin().host.process.name),
+            Self::Sharded(_) => None,
         }
     }
 
@@ -58,6 +65,7 @@ impl Target {
         match (self.direct(), self) {
             (Some(hop), _) => hop.association.imports.lock().siblings(&hop.import),
             (None, Self::Forwarded(route)) => route.siblings(),
+            (None, Self::Sharded(route)) => route.siblings(),
             (None, Self::Direct(_)) => unreachable!("a direct target has a hop"),
         }
     }
@@ -72,6 +80,7 @@ impl Target {
         match self {
             Self::Direct(_) => true,
             Self::Forwarded(route) => route.is_reachable(),
+            Self::Sharded(route) => route.relay().is_some(),
         }
     }
 
@@ -79,6 +88,7 @@ impl Target {
         match self {
             Self::Direct(hop) => hop.import.reserve(),
             Self::Forwarded(route) => route.reserve(),
+            Self::Sharded(route) => route.reserve(),
         }
     }
 
@@ -90,6 +100,7 @@ impl Target {
         match self {
             Self::Direct(hop) => hop.import.poll_reserve(reservation, cx),
             Self::Forwarded(route) => route.poll_reserve(reservation, cx),
+            Self::Sharded(route) => route.poll_reserve(reservation, cx),
         }
     }
 
@@ -97,6 +108,7 @@ impl Target {
         match self {
             Self::Direct(hop) => hop.import.release(reservation),
             Self::Forwarded(route) => route.release(reservation),
+            Self::Sharded(route) => route.release(reservation),
         }
     }
 
@@ -109,6 +121,7 @@ impl Target {
         match self {
             Self::Direct(hop) => send(hop),
             Self::Forwarded(route) => route.send_reserved(send),
+            Self::Sharded(route) => route.send_reserved(send),
         }
     }
 
@@ -116,6 +129,7 @@ impl Target {
         match self {
             Self::Direct(hop) => hop.stop(mode),
             Self::Forwarded(route) => route.stop(mode),
+            Self::Sharded(route) => route.stop(mode),
         }
     }
 
@@ -125,6 +139,7 @@ impl Target {
         match self {
             Self::Direct(hop) => hop.flush(barrier),
             Self::Forwarded(route) => route.flush(barrier),
+            Self::Sharded(route) => route.flush(barrier),
         }
     }
 }

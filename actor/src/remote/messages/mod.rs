@@ -10,6 +10,7 @@ pub(super) mod reflection;
 pub(super) mod remote_message;
 pub(super) mod remote_value;
 pub(super) mod routed;
+pub(super) mod sharded_relay;
 pub(super) mod versions;
 
 #[cfg(all(test, feature = "testkit", not(greenroom_loom)))]

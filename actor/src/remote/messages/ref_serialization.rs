@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 #[cfg(feature = "testkit")]
 use super::reflection::note_embedded;
-use super::remote_message::{RemoteMessage, fingerprint};
+use super::remote_message::{RemoteMessage, TypeName, fingerprint};
 use super::routed::ShardedRefFn;
 #[cfg(feature = "testkit")]
 use crate::codec::reflection::{Embedded, MessageType, StoredType};
@@ -168,6 +168,7 @@ impl Association {
         let message_type = ExpectedType {
             fingerprint: fingerprint::<M>(),
             name: type_name::<M>(),
+            remote_name: TypeName::of::<M>,
             is_loss_tolerant: M::IS_LOSS_TOLERANT,
             accepts: |actor| actor.downcast::<M>().is_some(),
         };
@@ -224,10 +225,15 @@ impl Association {
         // This node's own reference does not depend on the sender. The import is needed in either
         // case, because dropping it releases the sender's export.
         let own = sharded_path.and_then(|path| self.sharded_ref(path));
-        Ok(match own.filter(|own| (message_type.accepts)(own)) {
-            Some(own) => Received::Local(own),
-            None => self.resolve(hop, introduction),
-        })
+        Ok(
+            match (own.filter(|own| (message_type.accepts)(own)), sharded_path) {
+                (Some(own), _) => Received::Local(own),
+                (None, Some(path)) => {
+                    Received::Remote(self.route_to_sharded(path, hop, message_type.remote_name))
+                }
+                (None, None) => self.resolve(hop, introduction),
+            },
+        )
     }
 
     /// Returns a reference to the sharded actor at `path`, if this node routes to its type.
@@ -241,6 +247,7 @@ impl Association {
 struct ExpectedType {
     fingerprint: u64,
     name: &'static str,
+    remote_name: fn() -> TypeName,
     is_loss_tolerant: bool,
     /// Returns whether a local actor has this type, or accepts it as a protocol.
     accepts: fn(&AnyRef) -> bool,

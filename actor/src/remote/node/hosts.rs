@@ -23,6 +23,7 @@ pub(super) fn forwarding(
     identity: &NodeIdentity,
     authenticates_peers: bool,
 ) -> Arc<Forwarding> {
+    let members = Box::new(Weak::clone(node));
     let node = Weak::clone(node);
     let dial = move |host: Arc<Host>| {
         // Otherwise anyone who can reach the port could make this node dial any address.
@@ -35,7 +36,7 @@ pub(super) fn forwarding(
     };
 
     let process = Process::new(&identity.name, identity.generation);
-    Forwarding::new(system.environment(), process, Box::new(dial))
+    Forwarding::new(system.environment(), process, Box::new(dial), members)
 }
 
 impl Shared {

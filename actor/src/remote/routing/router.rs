@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::mem::take;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -31,8 +30,10 @@ use crate::keyed::{
 use crate::mailbox::{Envelope, HandlerStatus, RefusalReason, StartDecision};
 use crate::refs::{Watcher, WatcherId};
 use crate::remote::association::any_ref::AnyRef;
+use crate::remote::association::forwarding::Forwarding;
 use crate::remote::messages::remote_message::RemoteMessage;
 use crate::remote::messages::routed::{Routed, ShardedRefFn};
+use crate::remote::messages::sharded_relay::key_prefix;
 use crate::remote::node::Node;
 use crate::runtime::SpawnError;
 use crate::signal::{StopReason, Terminated};
@@ -219,18 +220,26 @@ where
     Ok((actors, router))
 }
 
-/// Lets a reference that arrives in a message use `router`, instead of its sender as a relay.
+/// Lets a reference that arrives in a message use `router` instead of its sender as a relay, and
+/// lets the members without a router use this node as one.
 fn register_sharded_refs<M: RemoteMessage>(router: &Arc<Router>, get_local: &Arc<GetFn<M>>) {
     let weak_router = Arc::downgrade(router);
     let get_local = Arc::downgrade(get_local);
-    let sharded_ref: ShardedRefFn = Arc::new(move |name| {
+    let for_name = move |name: &str| {
         let key = unescape_key(name).into_owned();
         check_key(&key).ok()?;
 
         let router = weak_router.upgrade()?;
-        let actor = RoutedRef::for_key(&router, get_local.upgrade()?, key);
-        Some(AnyRef::new(actor))
-    });
+        Some(RoutedRef::for_key(&router, get_local.upgrade()?, key))
+    };
+
+    let for_peer = for_name.clone();
+    router
+        .node
+        .publish_prefix(key_prefix(router.name()), move |name| {
+            for_peer(name).filter(|actor| !actor.is_stopped())
+        });
+    let sharded_ref: ShardedRefFn = Arc::new(move |name| for_name(name).map(AnyRef::new));
 
     // If the registry is full, such references are relayed like any others.
     let services = &router.environment().services;
@@ -262,7 +271,7 @@ impl Router {
             warnings: Mutex::default(),
             watchers: Mutex::default(),
             is_closed: AtomicBool::new(false),
-            id_secret: supervisor.environment().random(),
+            id_secret: node.type_secret(supervisor.path().as_str()),
             supervisor,
             config,
         });
@@ -399,8 +408,7 @@ impl Router {
     /// Returns the ID that all references to `key` share. Its highest bit sets it apart from the
     /// IDs that the system counts up.
     pub(super) fn id_of(&self, key: &str) -> ActorId {
-        let hasher = BuildHasherDefault::<DefaultHasher>::default();
-        ActorId::new(hasher.hash_one((self.id_secret, key)) | 1 << 63)
+        Forwarding::sharded_id(self.id_secret, key)
     }
 
     /// Reads the clock, because that is how a process that was paused notices an expired lease.

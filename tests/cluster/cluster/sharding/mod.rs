@@ -7,6 +7,8 @@ mod errors;
 #[cfg(feature = "long")]
 mod failover;
 #[cfg(feature = "long")]
+mod forwarded;
+#[cfg(feature = "long")]
 mod lease_change;
 #[cfg(feature = "long")]
 mod leases;

@@ -25,6 +25,7 @@ pub(in crate::remote) mod grants;
 pub(in crate::remote) mod introductions;
 pub(in crate::remote) mod route;
 mod route_table;
+pub(in crate::remote) mod sharded;
 
 use std::sync::Arc;
 
@@ -38,6 +39,7 @@ use crate::sync::Mutex;
 use grants::{GrantedActor, Grants};
 use introductions::{Host, Process};
 use route_table::RouteTable;
+use sharded::{Members, ShardedRoutes};
 
 /// The first version of the protocol that has grants.
 const FORWARDING_SINCE: u16 = 2;
@@ -53,6 +55,9 @@ pub(in crate::remote) struct Forwarding {
     pub(in crate::remote) grants: Arc<Grants>,
     routes: Mutex<RouteTable>,
     dial: Box<DialFn>,
+    sharded_routes: Mutex<ShardedRoutes>,
+    id_secret: u64,
+    pub(in crate::remote) members: Box<dyn Members>,
 }
 
 impl Forwarding {
@@ -60,6 +65,7 @@ impl Forwarding {
         environment: &Arc<Environment>,
         process: Process,
         dial: Box<DialFn>,
+        members: Box<dyn Members>,
     ) -> Arc<Self> {
         Arc::new(Self {
             environment: Arc::clone(environment),
@@ -67,6 +73,9 @@ impl Forwarding {
             grants: Grants::new(environment),
             routes: Mutex::default(),
             dial,
+            sharded_routes: Mutex::default(),
+            id_secret: environment.random(),
+            members,
         })
     }
 
