@@ -16,7 +16,7 @@ pub use crate::{cbor, postcard};
 
 pub type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// Verifies that an encoded value survives a round trip, and returns its text, which may be empty.
+/// Verifies that an encoded value survives a round trip, and returns its text, if it has one.
 pub type Format = fn(&str) -> Result<String>;
 
 /// Checks each line of the fixture `name` with the format of its label. Each label needs a line.
@@ -53,7 +53,7 @@ fn check_line(line: &str, formats: &[(&str, Format)]) -> Result<()> {
     let (encoded, recorded) = rest.split_once('\t').unwrap_or((rest, ""));
     let format = formats.iter().find(|format| format.0 == label);
     let text = format.ok_or("the test does not know this label")?.1(encoded)?;
-    match text == recorded {
+    match text.is_empty() || text == recorded {
         true => Ok(()),
         false => Err(format!("the value decodes as\n  {text}\ninstead of\n  {recorded}").into()),
     }

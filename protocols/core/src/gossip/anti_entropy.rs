@@ -15,8 +15,7 @@ use std::time::Duration;
 
 use greenroom_machine::NodeName;
 
-use super::machine::{Gossip, Timer};
-use super::member::MemberState;
+use super::machine::Gossip;
 use super::member_table::MemberTable;
 use super::message::{Body, RangeSummary, SyncRange, Update};
 
@@ -28,83 +27,16 @@ const BRANCHING_FACTOR: usize = 16;
 const RANGE_OVERHEAD: usize = 12;
 
 impl<A: Clone + Eq> Gossip<A> {
-    /// Starts a sync with down members, former members and unreached seeds, so that the sides of a
-    /// network partition, or two clusters that started separately, merge.
-    pub(super) fn reconnect(&mut self, now: Duration) {
-        self.timers.set(
-            Timer::Reconnect,
-            now.saturating_add(self.config.reconnect_interval),
-        );
-
-        let mut addresses = self.reconnect_candidates();
-        addresses.extend(self.missing_former_members());
-        for address in addresses {
-            self.start_sync(address);
-        }
-    }
-
-    /// Returns the addresses that this node knew before it rejoined, and has not found since. If
-    /// all other members have rejoined too, none has a tombstone for them.
-    fn missing_former_members(&self) -> Vec<A> {
-        if self.timers.get(&Timer::FormerMembers).is_none() {
-            return Vec::new();
-        }
-
-        let mut addresses = self.rejoin_addresses.clone();
-        addresses.retain(|address| {
-            !self.table.has_address(address) && self.seeds.iter().all(|(seed, _)| seed != address)
-        });
-
-        addresses
-    }
-
-    /// Returns up to `fanout` addresses of down members and unreached seeds. If there are no more
-    /// than that, returns all of them, so that random sampling cannot skip one for long.
-    pub(super) fn reconnect_candidates(&mut self) -> Vec<A> {
-        let fanout = self.config.fanout;
-        let down = self
-            .random_members(fanout, |state| state == MemberState::Down)
-            .into_iter()
-            .map(|index| self.table.get(index))
-            .map(|entry| entry.member.address.clone());
-        let addresses = self.unreached_seeds().cloned().chain(down).collect();
-        self.sample_fanout(addresses)
-    }
-
-    /// Replaces the seeds, and starts a sync with some of those that are new and unreached.
-    pub(super) fn update_seeds(&mut self, seeds: Vec<A>) {
-        let previous = self.replace_seeds(seeds);
-        let is_new = |seed: &&A| previous.iter().all(|(known, _)| known != *seed);
-        let addresses = self.unreached_seeds().filter(is_new).cloned().collect();
-        for address in self.sample_fanout(addresses) {
-            self.start_sync(address);
-        }
-    }
-
-    /// Returns the seeds that are not the address of an active member.
-    fn unreached_seeds(&self) -> impl Iterator<Item = &A> {
-        let is_unreached = |(seed, index): &&(A, u32)| {
-            let entry = self.table.get(*index);
-            !entry.state().is_active() || entry.member.address != *seed
-        };
-        self.seeds.iter().filter(is_unreached).map(|(seed, _)| seed)
-    }
-
-    fn sample_fanout(&mut self, mut addresses: Vec<A>) -> Vec<A> {
-        while addresses.len() > self.config.fanout {
-            let position = self.random_below(addresses.len());
-            addresses.swap_remove(position);
-        }
-
-        addresses
-    }
-
     pub(super) fn start_sync(&mut self, to: A) {
-        let all_members = SyncRange {
+        self.send(to, self.first_sync());
+    }
+
+    /// Returns the message that starts a sync: the digest of all members.
+    pub(super) fn first_sync(&self) -> Body<A> {
+        Body::Sync(vec![SyncRange {
             end: None,
             summary: RangeSummary::Digest(self.table.digest()),
-        };
-        self.send(to, Body::Sync(vec![all_members]));
+        }])
     }
 
     /// Applies the entries in a peer's `ranges` and replies with the remaining differences.
@@ -266,10 +198,8 @@ impl<A: Clone + Eq> SyncReplyBuilder<'_, A> {
                 return;
             }
 
-            let name = Some(&entry.member.id.name);
-            let known = remote
-                .iter()
-                .find(|update| update.subject().map(|id| &id.name) == name);
+            let name = &entry.member.id.name;
+            let known = remote.iter().find(|update| update.subject().name == *name);
             let update = entry.to_update();
             let is_missing = match known {
                 Some(known) => *known != update,

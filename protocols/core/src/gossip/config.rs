@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::suspicion::Suspicion;
 use crate::config_error::ConfigError;
 
 /// Timeouts, intervals and size limits of the gossip protocol.
@@ -111,7 +110,7 @@ impl GossipConfig {
         self
     }
 
-    /// Sets the approximate limit on the bytes of updates piggybacked on one message. One update is
+    /// Sets the approximate limit on the bytes of updates or broadcasts in one message. One is
     /// always allowed. Over a datagram transport, keep this below the datagram size. Default: 4
     /// KiB, because the control connection accepts messages of up to 16 KiB.
     pub const fn max_piggyback_bytes(mut self, bytes: usize) -> Self {
@@ -121,6 +120,9 @@ impl GossipConfig {
 
     /// Sets the interval between attempts to contact down members, former members and seeds that
     /// are not members, so that the cluster merges after a network partition. Default: 30 s.
+    ///
+    /// In its first ten minutes, a down member is also contacted about once per probe interval, by
+    /// one of the members.
     pub const fn reconnect_interval(mut self, interval: Duration) -> Self {
         self.reconnect_interval = interval;
         self
@@ -128,8 +130,8 @@ impl GossipConfig {
 
     /// Sets the time for which a member that is down or has left is remembered, so that the same
     /// generation is not readmitted as a new member. Reconnect attempts to down members continue
-    /// for as long. A node that rejoins forgets its members, but keeps trying a sample of them for
-    /// this time again. Default: 24 h, as in similar systems.
+    /// for as long. A node that rejoins forgets the down members, but keeps trying a sample of them
+    /// for this time again. Default: 24 h, as in similar systems.
     pub const fn tombstone_timeout(mut self, timeout: Duration) -> Self {
         self.tombstone_timeout = timeout;
         self
@@ -193,7 +195,7 @@ impl GossipConfig {
             return refuse("probe_interval", &reason);
         }
 
-        let max_suspicion_timeout = Suspicion::new(Duration::ZERO).deadline(self.max_members, self);
+        let max_suspicion_timeout = self.max_suspicion_timeout(self.max_members);
         if self.tombstone_timeout <= max_suspicion_timeout {
             let reason = format!(
                 "{:?} must exceed the maximum suspicion timeout ({max_suspicion_timeout:?}), or \
@@ -204,6 +206,19 @@ impl GossipConfig {
         }
 
         Ok(())
+    }
+
+    /// Returns the time that a suspect has to refute, once enough members have confirmed it.
+    pub(super) fn min_suspicion_timeout(&self, member_count: usize) -> Duration {
+        let scale = f64::from(self.suspicion_mult) * (member_count.max(10) as f64).log10();
+        Duration::try_from_secs_f64(self.probe_interval.as_secs_f64() * scale)
+            .unwrap_or(Duration::MAX)
+    }
+
+    /// Returns the time that a suspect has to refute while no member has confirmed it.
+    pub(super) fn max_suspicion_timeout(&self, member_count: usize) -> Duration {
+        self.min_suspicion_timeout(member_count)
+            .saturating_mul(self.suspicion_max_timeout_mult)
     }
 
     /// Returns how many times each update is transmitted in a cluster of `member_count` members.

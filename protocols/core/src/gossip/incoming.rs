@@ -63,8 +63,18 @@ impl<A: Clone + Eq> Gossip<A> {
             }
         }
 
-        // Updates arrive newest first. Reverse them, so that a member's join is applied before its
-        // broadcasts.
+        self.last_heard_at = now;
+
+        // A message with nothing else is addressed to the suspect, and not just passing through.
+        if let [Update::Suspect(incarnation, id, _)] = &message.updates[..]
+            && *id == self.local_member().id
+            && *incarnation < self.table.local().incarnation
+        {
+            let refutation = vec![self.table.local().to_update()];
+            self.send_with_updates(from.clone(), Body::Gossip, refutation);
+        }
+
+        // Updates arrive newest first, and are reported in the order in which they happened.
         for update in message.updates.into_iter().rev() {
             self.apply_update(now, update);
         }
@@ -100,6 +110,10 @@ impl<A: Clone + Eq> Gossip<A> {
         is_full.then_some(RejectReason::ClusterFull(self.config.max_members as u32))
     }
 
+    fn is_local(&self, id: &MemberId) -> bool {
+        id.name == self.local_member().id.name
+    }
+
     fn is_full(&self) -> bool {
         self.table.active_count() >= self.config.max_members
     }
@@ -115,11 +129,8 @@ impl<A: Clone + Eq> Gossip<A> {
                 self.send_with_updates(from, Body::Gossip, local_update);
             }
             Body::Ack { seq, digest } => {
-                let is_first_ack = self.handle_ack(seq);
-                if is_first_ack
-                    && !self.broadcast_queue.has_member_updates()
-                    && digest != self.table.digest()
-                {
+                let is_first_ack = self.handle_ack(now, seq);
+                if is_first_ack && self.updates.is_empty() && digest != self.table.digest() {
                     // One of the two nodes has missed an update.
                     self.start_sync(from);
                 }
@@ -134,22 +145,36 @@ impl<A: Clone + Eq> Gossip<A> {
             }
             Body::Nack(seq) => self.prober.handle_nack(seq),
             Body::Sync(ranges) => self.handle_sync(now, from, ranges),
-            Body::DeclaredDown { generation, .. }
+            Body::DeclaredDown { generation, side }
                 if generation == self.local_member().id.generation =>
             {
-                self.handle_declared_down(now, from, sender);
+                self.handle_declared_down(now, from, sender, &side);
             }
             Body::DeclaredDown { .. } => {}
+            Body::Broadcasts {
+                route,
+                first_seq,
+                payloads,
+            } if self.is_local(&route.receiver) => {
+                self.handle_broadcasts(from, route, first_seq, payloads);
+            }
+            Body::BroadcastAck { route, next_seq } if self.is_local(&route.origin) => {
+                self.handle_broadcast_ack(now, &route, next_seq);
+            }
+            // Only one hop is relayed, so that no message can circle.
+            Body::Broadcasts { ref route, .. } if route.origin.is_same_process(sender) => {
+                self.relay(&route.receiver.clone(), body);
+            }
+            Body::BroadcastAck { ref route, .. } if route.receiver.is_same_process(sender) => {
+                self.relay(&route.origin.clone(), body);
+            }
+            Body::Broadcasts { .. } | Body::BroadcastAck { .. } => {}
         }
     }
 
     pub(super) fn apply_update(&mut self, now: Duration, update: Update<A>) {
-        let Some(id) = update.subject().cloned() else {
-            self.handle_broadcast(now, &update);
-            return;
-        };
-
-        if id.name == self.local_member().id.name {
+        let id = update.subject().clone();
+        if self.is_local(&id) {
             self.apply_local_update(now, &id, &update);
             return;
         }
@@ -218,6 +243,7 @@ impl<A: Clone + Eq> Gossip<A> {
         let index = self.add_member(now, Arc::clone(&member), incarnation);
         self.disseminate(now, index);
         self.emit(MembershipEvent::Joined(member));
+        self.send_early_broadcasts(now, index);
     }
 
     /// Removes the oldest tombstone early to make room for a new member.
@@ -227,18 +253,24 @@ impl<A: Clone + Eq> Gossip<A> {
             Some((deadline, index))
         });
         if let Some((_, index)) = tombstones.min() {
-            self.remove_tombstone(index);
+            self.forget_member(index);
         }
+    }
+
+    /// Removes the tombstone at `index`, and all else that is known of that member.
+    pub(super) fn forget_member(&mut self, index: u32) {
+        self.inbox.forget(&self.table.get(index).member.id.name);
+        self.remove_tombstone(index);
     }
 
     pub(super) fn remove_tombstone(&mut self, index: u32) {
         self.timers.cancel(&Timer::Tombstone(index));
-        self.broadcast_queue.remove_member(index);
+        self.updates.remove(index);
         self.table.remove(index);
     }
 
     /// Replaces the member at `index` with `member`, the same node after a restart or rejoin.
-    /// Reports the old member as down if it was still active.
+    /// Reports the old member as down if it was still active, and its process has ended.
     fn replace_generation(
         &mut self,
         now: Duration,
@@ -246,24 +278,38 @@ impl<A: Clone + Eq> Gossip<A> {
         member: Arc<Member<A>>,
         incarnation: u32,
     ) {
-        if self.table.get(index).state().is_active() {
-            self.pending_down
-                .push(Arc::clone(&self.table.get(index).member));
+        let state = self.table.get(index).state();
+        let has_stayed = self.table.find_process(&member.id).is_some();
+        if !has_stayed {
+            if state.is_active() {
+                self.pending_down
+                    .push(Arc::clone(&self.table.get(index).member));
+            }
+            self.cancel_broadcasts(now, index);
+
+            // Do not wait, so that the old generation is reported down before the new one joins.
+            self.flush_down_events();
         }
 
-        // Do not wait, so that the old generation is reported down before the new one joins.
-        self.flush_down_events();
-
-        self.timers.cancel(&Timer::Suspicion(index));
+        self.cancel_suspicion_timers(index);
         self.timers.cancel(&Timer::Tombstone(index));
 
         let phi_accrual = self.new_phi_accrual(now);
         self.table
             .replace(index, Arc::clone(&member), incarnation, phi_accrual);
         self.match_seed(index);
-
+        self.neighbors.mark_outdated();
         self.disseminate(now, index);
-        self.emit(MembershipEvent::Joined(member));
+
+        if !has_stayed {
+            self.emit(MembershipEvent::Joined(member));
+            return;
+        }
+
+        self.emit(MembershipEvent::Updated(Arc::clone(&member)));
+        if state == MemberState::Suspect {
+            self.emit(MembershipEvent::Refuted(member));
+        }
     }
 
     fn handle_alive(
@@ -273,7 +319,7 @@ impl<A: Clone + Eq> Gossip<A> {
         incarnation: u32,
         member: Arc<Member<A>>,
     ) {
-        self.timers.cancel(&Timer::Suspicion(index));
+        self.cancel_suspicion_timers(index);
 
         let was_suspect = self.table.get(index).state() == MemberState::Suspect;
         let previous = self.table.modify(index, |entry| {
@@ -302,7 +348,6 @@ impl<A: Clone + Eq> Gossip<A> {
         modify: impl FnOnce(&mut Suspicion, &GossipConfig) -> bool,
     ) {
         let config = &self.config;
-        let member_count = self.table.active_count();
         let existing = self.table.get(index);
         let was_suspect = existing.state() == MemberState::Suspect;
 
@@ -310,7 +355,7 @@ impl<A: Clone + Eq> Gossip<A> {
         let is_new = !was_suspect || incarnation > existing.incarnation;
         self.table.set_state(index, MemberState::Suspect);
 
-        let (has_changed, deadline) = self.table.modify(index, |entry| {
+        let has_changed = self.table.modify(index, |entry| {
             if is_new {
                 entry.incarnation = incarnation;
                 entry.suspicion = None;
@@ -319,12 +364,11 @@ impl<A: Clone + Eq> Gossip<A> {
             let suspicion = entry
                 .suspicion
                 .get_or_insert_with(|| Box::new(Suspicion::new(now)));
-            let has_changed = modify(suspicion, config);
-            (has_changed, suspicion.deadline(member_count, config))
+            modify(suspicion, config)
         });
 
         if is_new || has_changed {
-            self.timers.set(Timer::Suspicion(index), deadline);
+            self.schedule_suspicion(index);
             self.disseminate(now, index);
         }
 
@@ -336,14 +380,17 @@ impl<A: Clone + Eq> Gossip<A> {
 
     /// Marks the member at `index` as down after its suspicion timeout expired.
     pub(super) fn mark_down(&mut self, now: Duration, index: u32) {
-        self.pending_down
-            .push(Arc::clone(&self.table.get(index).member));
+        let member = Arc::clone(&self.table.get(index).member);
+        self.start_quick_reconnects(now, member.id.clone());
+        self.pending_down.push(member);
         self.make_tombstone(now, index, MemberState::Down);
     }
 
     fn make_tombstone(&mut self, now: Duration, index: u32, state: MemberState) {
         self.table.set_state(index, state);
-        self.timers.cancel(&Timer::Suspicion(index));
+        self.neighbors.mark_outdated();
+        self.cancel_broadcasts(now, index);
+        self.cancel_suspicion_timers(index);
         let deadline = now.saturating_add(self.config.tombstone_timeout);
         self.timers.set(Timer::Tombstone(index), deadline);
         self.disseminate(now, index);

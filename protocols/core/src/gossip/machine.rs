@@ -13,17 +13,21 @@ use std::time::Duration;
 use greenroom_machine::{Machine, NodeGeneration, NodeName, SeededRng, Timers};
 use rand_chacha::ChaCha8Rng;
 
-use super::broadcast::BroadcastQueue;
 use super::config::GossipConfig;
+use super::dissemination::UpdateQueue;
 use super::down_event_batch::DownEventBatch;
+use super::inbox::Inbox;
 use super::local_health::LocalHealth;
 use super::member::{Member, MemberId, MemberState};
 use super::member_table::{LOCAL_INDEX, MemberTable};
 use super::message::{Body, BroadcastPayload, DecodeError, Message, PROTOCOL_VERSION, Update};
 use super::metadata::Metadata;
+use super::outbox::Outbox;
 use super::phi_accrual::PhiAccrual;
 use super::probe::Prober;
+use super::ring::{NEIGHBORS_PER_SIDE, Neighbors};
 use super::stats::GossipStats;
+use super::sweep::Sweep;
 use crate::config_error::ConfigError;
 
 /// An input to [`Gossip`].
@@ -48,9 +52,12 @@ pub enum Input<A> {
     },
     /// Replaces the local member's metadata and disseminates the change.
     SetMetadata(Metadata),
-    /// Broadcasts the payload to all other members.
+    /// Broadcasts the payload to all other members. See [`Gossip::pending_broadcasts`].
     Broadcast(BroadcastPayload),
-    /// Leaves the cluster gracefully.
+    /// Reports that the application has taken this many more
+    /// [broadcasts](MembershipEvent::BroadcastReceived). Their senders wait for that.
+    BroadcastsHandled(usize),
+    /// Leaves the cluster gracefully, after waiting up to 5 s for the pending broadcasts.
     Leave,
     /// Reports that the member of this generation, which caused a [name
     /// conflict](MembershipEvent::NameConflict), is not running, so this node rejoins with a later
@@ -76,7 +83,8 @@ pub enum Output<A> {
 pub enum MembershipEvent<A = String> {
     /// A new member joined, or a known node returned with a new generation.
     Joined(Arc<Member<A>>),
-    /// A member changed its metadata.
+    /// A member changed its metadata, or has rejoined with a new generation although this node had
+    /// never lost it.
     Updated(Arc<Member<A>>),
     /// A member failed a probe and is suspected.
     Suspect(Arc<Member<A>>),
@@ -105,13 +113,23 @@ pub enum MembershipEvent<A = String> {
 pub(super) enum Timer {
     ProbeInterval,
     ProbeTimeout,
+    SweepRetry,
+    SweepBatch,
+    /// The time until which a node that nobody answers suspects nobody for that.
+    Isolation,
     Gossip,
+    ResendBroadcasts,
+    /// The time until which a leave waits for the pending broadcasts.
+    Leave,
     Reconnect,
+    QuickReconnect,
     /// The time until which reconnecting includes the members that a rejoin has discarded.
     FormerMembers,
     FlushDownEvents,
     Relay(u32),
     Suspicion(u32),
+    /// The suspect at this index is asked whether it has refuted the suspicion.
+    LastCall(u32),
     Tombstone(u32),
 }
 
@@ -167,8 +185,18 @@ pub struct Gossip<A> {
     cluster_name: Arc<str>,
     pub(super) rng: SeededRng,
     pub(super) table: MemberTable<A>,
-    pub(super) broadcast_queue: BroadcastQueue,
+    pub(super) updates: UpdateQueue,
+    pub(super) outbox: Outbox,
+    pub(super) inbox: Inbox<A>,
+    pub(super) neighbors: Neighbors,
     pub(super) prober: Prober<A>,
+    pub(super) sweep: Option<Sweep>,
+    /// When the last message of a member arrived.
+    pub(super) last_heard_at: Duration,
+    /// The number of confirmations from which the timers of the suspicions were computed.
+    pub(super) expected_confirmations: usize,
+    /// The members that were declared down in the last minutes, each with the time of that.
+    pub(super) recently_down: Vec<(Duration, MemberId)>,
     pub(super) pending_down: DownEventBatch<A>,
     pub(super) health: LocalHealth,
     /// The seed addresses, each with the table index of the last member seen at that address.
@@ -181,8 +209,6 @@ pub struct Gossip<A> {
     pub(super) declared_down_by: Option<(NodeName, u32)>,
     pub(super) phase: Phase,
     pub(super) stats: GossipStats,
-    /// The sequence number of this node's latest user broadcast since it started or rejoined.
-    pub(super) broadcast_seq: u32,
     outputs: VecDeque<Output<A>>,
 }
 
@@ -204,9 +230,16 @@ impl<A: Clone + Eq> Gossip<A> {
             config,
             // A random initial sequence number keeps acks for an earlier generation from matching.
             prober: Prober::new(rng.next_u32()),
+            outbox: Outbox::new(rng.next_u64()),
             rng,
             table: MemberTable::new(local_member),
-            broadcast_queue: BroadcastQueue::default(),
+            updates: UpdateQueue::default(),
+            inbox: Inbox::new(),
+            neighbors: Neighbors::default(),
+            sweep: None,
+            last_heard_at: Duration::ZERO,
+            expected_confirmations: 0,
+            recently_down: Vec::new(),
             pending_down: DownEventBatch::default(),
             health: LocalHealth::default(),
             seeds: Vec::new(),
@@ -215,7 +248,6 @@ impl<A: Clone + Eq> Gossip<A> {
             declared_down_by: None,
             phase: Phase::Active,
             stats: GossipStats::default(),
-            broadcast_seq: 0,
             outputs: VecDeque::new(),
         })
     }
@@ -257,13 +289,18 @@ impl<A: Clone + Eq> Gossip<A> {
     ///
     /// Phi is estimated from message arrival times. A value of 1 means that a live member would be
     /// silent for this long 1 time in 10, a value of 2 means 1 time in 100, and so on. It is for
-    /// monitoring only and does not affect failure detection.
+    /// monitoring only and does not affect failure detection. It is 0 for an alive member that this
+    /// node does not probe, because no message is expected from that.
     #[must_use]
     pub fn phi(&self, now: Duration, name: &NodeName) -> Option<f64> {
-        match self.table.find(name)? {
-            LOCAL_INDEX => Some(0.0),
-            index => Some(self.table.get(index).phi_accrual.phi(now)),
-        }
+        let index = self.table.find(name)?;
+        let entry = self.table.get(index);
+        let is_expected = self.neighbors.contains(index) || entry.state() != MemberState::Alive;
+        Some(if is_expected {
+            entry.phi_accrual.phi(now)
+        } else {
+            0.0
+        })
     }
 
     /// Returns the incarnation of the member `name`, or `None` if it is unknown. The incarnation
@@ -286,7 +323,7 @@ impl<A: Clone + Eq> Gossip<A> {
         self.stats
     }
 
-    /// Adds an alive member to the table and to the current probe round, and returns its index.
+    /// Adds an alive member to the table, and returns its index.
     pub(super) fn add_member(
         &mut self,
         now: Duration,
@@ -295,7 +332,8 @@ impl<A: Clone + Eq> Gossip<A> {
     ) -> u32 {
         let phi_accrual = self.new_phi_accrual(now);
         let index = self.table.add(member, incarnation, phi_accrual);
-        self.prober.add(index, &mut self.rng);
+        self.neighbors.mark_outdated();
+        self.outbox.record_peer(now);
         self.match_seed(index);
         index
     }
@@ -322,9 +360,12 @@ impl<A: Clone + Eq> Gossip<A> {
     /// Creates the phi estimator for a new member. In each probe interval a node probes one member
     /// and is probed by one on average, which gives the initial mean interval.
     pub(super) fn new_phi_accrual(&self, now: Duration) -> PhiAccrual {
-        let mean_interval =
-            self.config.probe_interval * (self.table.active_count() as u32).div_ceil(2);
-        PhiAccrual::new(now, mean_interval)
+        let intervals = self
+            .table
+            .active_count()
+            .div_ceil(2)
+            .min(NEIGHBORS_PER_SIDE);
+        PhiAccrual::new(now, self.config.probe_interval * intervals as u32)
     }
 
     pub(super) fn emit(&mut self, event: MembershipEvent<A>) {
@@ -337,20 +378,18 @@ impl<A: Clone + Eq> Gossip<A> {
         }
     }
 
-    /// Sends `body` with piggybacked updates from the broadcast queue.
+    /// Sends `body` with piggybacked updates from the queue.
     pub(super) fn send(&mut self, to: A, body: Body<A>) {
         let table = &self.table;
         let retransmit_limit = self.config.retransmit_limit(self.table.active_count());
         let max_bytes = self.config.max_piggyback_bytes;
-        let updates = self
-            .broadcast_queue
-            .take(max_bytes, retransmit_limit, |index| {
-                table.get(index).to_update()
-            });
+        let updates = self.updates.take(max_bytes, retransmit_limit, |index| {
+            table.get(index).to_update()
+        });
         self.send_with_updates(to, body, updates);
     }
 
-    /// Sends `body` with only `updates` piggybacked, taking none from the broadcast queue.
+    /// Sends `body` with only `updates` piggybacked, taking none from the queue.
     pub(super) fn send_with_updates(&mut self, to: A, body: Body<A>, updates: Vec<Update<A>>) {
         let message = Message {
             version: PROTOCOL_VERSION,
@@ -364,7 +403,7 @@ impl<A: Clone + Eq> Gossip<A> {
 
     /// Queues the current state of the member at `index` for gossip.
     pub(super) fn disseminate(&mut self, now: Duration, index: u32) {
-        self.broadcast_queue.push_member(index);
+        self.updates.push(index);
         self.schedule_gossip(now);
     }
 
@@ -382,29 +421,45 @@ impl<A: Clone + Eq> Gossip<A> {
         self.phase = Phase::Stopped;
     }
 
-    /// Reports the members newly marked down in one `MembershipEvent::Down`, unless others are
-    /// still suspected. If this node has stopped, cancels all timers instead. Runs after each input
-    /// or timeout.
+    /// Draws the conclusions that depend on all changes of one input or timeout. If this node has
+    /// stopped, cancels all timers instead.
     fn flush(&mut self, now: Duration) {
         match self.phase {
             Phase::Stopped => self.timers = Timers::new(),
-            Phase::Active | Phase::Leaving => self.flush_or_defer_down_events(now),
+            Phase::Active | Phase::Leaving => {
+                self.reschedule_suspicions();
+                self.flush_or_defer_down_events(now);
+
+                if self.timers.get(&Timer::Leave).is_some() && self.pending_broadcasts() == 0 {
+                    self.leave(now);
+                }
+            }
         }
     }
 
     fn handle_timer(&mut self, now: Duration, timer: Timer) {
         match timer {
             Timer::ProbeInterval => self.start_probe(now),
-            Timer::ProbeTimeout => self.send_ping_reqs(),
+            Timer::ProbeTimeout => self.handle_probe_timeout(),
+            Timer::SweepRetry => self.retry_sweep(),
+            Timer::SweepBatch => self.finish_batch(now),
+            Timer::Isolation => self.confirm_isolation(now),
+            Timer::ResendBroadcasts => self.resend_broadcasts(now),
+            Timer::Leave => self.leave(now),
+            Timer::QuickReconnect => self.reconnect_quickly(now),
             Timer::Gossip => self.gossip(now),
             Timer::Reconnect => self.reconnect(now),
             // A node without peers still needs its former members to find its cluster.
             Timer::FormerMembers if self.peer_count() == 0 => {}
-            Timer::FormerMembers => self.rejoin_addresses.clear(),
+            Timer::FormerMembers => {
+                self.rejoin_addresses.clear();
+                self.inbox.retain(|name| self.table.find(name).is_some());
+            }
             Timer::FlushDownEvents => self.flush_down_events(),
             Timer::Relay(seq) => self.handle_relay_timeout(seq),
             Timer::Suspicion(index) => self.mark_down(now, index),
-            Timer::Tombstone(index) => self.remove_tombstone(index),
+            Timer::Tombstone(index) => self.forget_member(index),
+            Timer::LastCall(index) => self.make_last_call(now, index),
         }
     }
 }
@@ -414,7 +469,8 @@ impl<A: Clone + Eq> Machine for Gossip<A> {
     type Output = Output<A>;
 
     fn handle(&mut self, now: Duration, input: Input<A>) {
-        if self.phase == Phase::Stopped && !matches!(input, Input::Reclaim(_)) {
+        let outlasts_stop = matches!(input, Input::Reclaim(_) | Input::BroadcastsHandled(_));
+        if self.phase == Phase::Stopped && !outlasts_stop {
             return;
         }
 
@@ -434,7 +490,8 @@ impl<A: Clone + Eq> Machine for Gossip<A> {
             }
             Input::SetMetadata(metadata) => self.set_metadata(now, metadata),
             Input::Broadcast(payload) => self.broadcast(now, payload),
-            Input::Leave => self.leave(now),
+            Input::BroadcastsHandled(count) => self.acknowledge_broadcasts(count),
+            Input::Leave => self.leave_after_broadcasts(now),
             Input::Reclaim(generation) => self.reclaim(now, generation),
             Input::SetSeeds(seeds) => self.update_seeds(seeds),
         }

@@ -36,6 +36,11 @@ impl MemberId {
         self.name.as_str()
     }
 
+    /// Returns whether both are generations of one process, which keeps its nonce when it rejoins.
+    pub(super) fn is_same_process(&self, other: &Self) -> bool {
+        self.name == other.name && self.generation.nonce() == other.generation.nonce()
+    }
+
     /// Orders two generations of the same node. Ties are broken by nonce, so that all nodes agree
     /// on the order.
     pub(super) fn cmp_generation(&self, other: &Self) -> Ordering {

@@ -8,8 +8,7 @@ use std::time::Duration;
 use greenroom_machine::NodeName;
 use siphasher::sip::SipHasher13;
 
-use super::dedup::DedupWindow;
-use super::member::{Member, MemberState};
+use super::member::{Member, MemberId, MemberState};
 use super::message::Update;
 use super::phi_accrual::PhiAccrual;
 use super::suspicion::Suspicion;
@@ -36,9 +35,8 @@ pub(super) struct Entry<A> {
     state: MemberState,
     pub(super) suspicion: Option<Box<Suspicion>>,
     pub(super) phi_accrual: PhiAccrual,
-    /// The filter that drops duplicates of this member's broadcasts. Allocated on first use,
-    /// because few members send broadcasts.
-    pub(super) dedup: Option<Box<DedupWindow>>,
+    /// The hash of the name, which places the member among its neighbors.
+    pub(super) ring_position: u64,
 }
 
 /// The table index of the local member.
@@ -52,12 +50,12 @@ impl<A> Entry<A> {
     /// Creates the entry of an alive member with no history.
     fn new(member: Arc<Member<A>>, incarnation: u32, phi_accrual: PhiAccrual) -> Self {
         Self {
+            ring_position: SipHasher13::new().hash(member.id.name.as_str().as_bytes()),
             member,
             incarnation,
             state: MemberState::Alive,
             suspicion: None,
             phi_accrual,
-            dedup: None,
         }
     }
 
@@ -144,6 +142,16 @@ impl<A> MemberTable<A> {
         self.suspect_count
     }
 
+    /// Returns the number of members that are not suspected, including the local one.
+    pub(super) const fn alive_count(&self) -> usize {
+        self.active_count - self.suspect_count
+    }
+
+    /// Returns the indexes of the alive and suspected members other than the local one.
+    pub(super) fn active_peers(&self) -> impl Iterator<Item = u32> {
+        (LOCAL_INDEX + 1..self.slot_count()).filter(|index| self.get(*index).state.is_active())
+    }
+
     /// Returns the number of members, including tombstones.
     pub(super) const fn known_count(&self) -> usize {
         self.by_name.len()
@@ -164,6 +172,20 @@ impl<A> MemberTable<A> {
         self.search(name)
             .ok()
             .map(|position| self.by_name[position])
+    }
+
+    /// Returns the index of `id`, if that generation is alive or suspected.
+    pub(super) fn find_active(&self, id: &MemberId) -> Option<u32> {
+        let index = self.find_process(id)?;
+        (self.get(index).member.id == *id).then_some(index)
+    }
+
+    /// Returns the index of the process of `id`, if it is alive or suspected in any generation.
+    pub(super) fn find_process(&self, id: &MemberId) -> Option<u32> {
+        self.find(&id.name).filter(|index| {
+            let entry = self.get(*index);
+            entry.state.is_active() && entry.member.id.is_same_process(id)
+        })
     }
 
     /// Returns whether a member or a tombstone has `address`. Scans the whole table.
@@ -259,7 +281,7 @@ impl<A> MemberTable<A> {
     }
 
     /// Returns the member entry at `index`, for changes that do not affect the table's cached
-    /// member counts or digest, such as arrival times and broadcast deduplication.
+    /// member counts or digest, such as arrival times.
     pub(super) fn get_mut(&mut self, index: u32) -> &mut Entry<A> {
         &mut self.entries[index as usize]
     }
@@ -336,8 +358,7 @@ mod tests {
 
     #[test]
     fn per_member_overhead_is_at_most_64_bytes() {
-        // One index in `by_name` and one in the probe round.
-        let index_size = 2 * size_of::<u32>();
+        let index_size = size_of::<u32>();
         assert!(size_of::<Entry<String>>() + index_size <= 64);
     }
 }

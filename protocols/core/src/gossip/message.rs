@@ -1,5 +1,6 @@
 //! Gossip messages and their wire encoding.
 
+use std::cmp::Reverse;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ pub struct Message<A> {
     pub from: MemberId,
     /// The kind of gossip message, such as a ping or an ack, with its fields.
     pub body: Body<A>,
-    /// The membership updates and user broadcasts piggybacked on the message.
+    /// The membership updates piggybacked on the message.
     pub updates: Vec<Update<A>>,
 }
 
@@ -64,17 +65,59 @@ pub enum Body<A> {
     DeclaredDown {
         /// The recipient's generation (one run of that node) that the sender considers down.
         generation: NodeGeneration,
-        /// The number of active members in the sender's view, including the sender.
-        member_count: u32,
-        /// A hash of the active members in the sender's view. It breaks ties between equally large
-        /// sides of a network partition, because all nodes on one side have the same digest.
-        digest: u64,
+        /// The members that the sender reaches.
+        side: Side,
     },
     /// A notification that the sender refuses the recipient's messages.
     Refused(RejectReason),
+    /// Consecutive user broadcasts, to be answered with [`BroadcastAck`](Self::BroadcastAck).
+    Broadcasts {
+        /// Whose they are, and for whom. Any other recipient relays them.
+        route: Route,
+        /// The sequence number of the first one. The receiver needs no earlier one.
+        first_seq: u64,
+        /// The application data.
+        payloads: Vec<BroadcastPayload>,
+    },
+    /// The response to [`Broadcasts`](Self::Broadcasts), which returns the way that they came.
+    BroadcastAck {
+        /// The route of the broadcasts.
+        route: Route,
+        /// The first sequence number that the receiver has not taken.
+        next_seq: u64,
+    },
 }
 
-/// A membership update or user broadcast, disseminated by gossip.
+/// One side of a network partition, as one of its members sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Side {
+    /// The number of members that are not suspected, including the observer.
+    pub member_count: u32,
+    /// The first of their names.
+    pub first_member: NodeName,
+}
+
+impl Side {
+    /// Returns a key that is greater for the side that keeps its generations. It orders sides as
+    /// `SplitBrainStrategy::keep_majority` does. The `observer` decides between views that overlap.
+    pub(super) fn rank<'a>(&'a self, observer: &'a NodeName) -> impl Ord + use<'a> {
+        let names = (&self.first_member, observer);
+        (self.member_count, Reverse(names))
+    }
+}
+
+/// The two ends of the user broadcasts from one member to another.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Route {
+    /// The member that has made the broadcasts.
+    pub origin: MemberId,
+    /// The member that takes them.
+    pub receiver: MemberId,
+    /// A random number, which changes whenever the origin's sequence numbers start again.
+    pub stream: u64,
+}
+
+/// A membership update, disseminated by gossip.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Update<A> {
     /// The member is alive at this incarnation. The incarnation increases with each refutation and
@@ -87,24 +130,10 @@ pub enum Update<A> {
     Down(u32, MemberId),
     /// The member left gracefully.
     Left(MemberId),
-    /// A user broadcast.
-    Broadcast(Broadcast),
 }
 
-/// A user payload that is delivered at most once to each other member.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Broadcast {
-    /// The member that started the broadcast.
-    pub from: MemberId,
-    /// The broadcast's sequence number at the member that started it, counted from 1. Receivers use
-    /// it to drop duplicates.
-    pub seq: u32,
-    /// The application data to deliver to the other members.
-    pub payload: BroadcastPayload,
-}
-
-/// The bytes of a user broadcast. They are piggybacked on gossip messages, so their size is limited
-/// to [`MAX_SIZE`](Self::MAX_SIZE).
+/// The bytes of a user broadcast. They share a connection with the probes, so their size is
+/// limited to [`MAX_SIZE`](Self::MAX_SIZE).
 ///
 /// ```
 /// use greenroom_protocols_core::gossip::BroadcastPayload;
@@ -208,7 +237,7 @@ pub struct DecodeError {
 }
 
 /// The version of the wire protocol.
-pub(super) const PROTOCOL_VERSION: u8 = 1;
+pub(super) const PROTOCOL_VERSION: u8 = 2;
 
 impl<A: Serialize + DeserializeOwned> Message<A> {
     /// Encodes the message.
@@ -247,12 +276,11 @@ impl<A: Serialize + DeserializeOwned> Message<A> {
 }
 
 impl<A> Update<A> {
-    /// Returns the member that the update describes, or `None` for a user broadcast.
-    pub(super) fn subject(&self) -> Option<&MemberId> {
+    /// Returns the member that the update describes.
+    pub(super) fn subject(&self) -> &MemberId {
         match self {
-            Self::Alive(_, member) => Some(&member.id),
-            Self::Suspect(_, id, _) | Self::Down(_, id) | Self::Left(id) => Some(id),
-            Self::Broadcast(_) => None,
+            Self::Alive(_, member) => &member.id,
+            Self::Suspect(_, id, _) | Self::Down(_, id) | Self::Left(id) => id,
         }
     }
 
@@ -262,11 +290,10 @@ impl<A> Update<A> {
         /// integer fields.
         const OVERHEAD: usize = 40;
 
-        let name_size = self.subject().map_or(0, |id| id.name.as_str().len());
+        let name_size = self.subject().name.as_str().len();
         let payload_size = match self {
             Self::Alive(_, member) => member.metadata.size(),
             Self::Suspect(_, _, accusers) => accusers.iter().map(|name| name.as_str().len()).sum(),
-            Self::Broadcast(broadcast) => broadcast.payload.len(),
             Self::Down(..) | Self::Left(_) => 0,
         };
 

@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use greenroom_machine::{NodeGeneration, SeededRng};
+use greenroom_machine::NodeGeneration;
 
 use super::machine::{Gossip, Timer};
 use super::member::{MemberId, MemberState};
-use super::member_table::{LOCAL_INDEX, MemberTable};
 use super::message::Body;
 
-/// The probes in flight and the order of upcoming targets.
+/// The probes in flight.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Prober<A> {
     /// The sequence number of the latest ping, whether local or relayed.
@@ -18,8 +17,8 @@ pub(super) struct Prober<A> {
     probe: Option<Probe>,
     /// Pings sent on behalf of other members, by local sequence number.
     relays: BTreeMap<u32, Relay<A>>,
-    /// The table indexes still to be probed in this round. The next target is last.
-    round: Vec<u32>,
+    /// When a probe of this node was last acked, and by which member.
+    pub(super) last_ack: Option<(Duration, MemberId)>,
 }
 
 /// The probe of the current probe interval.
@@ -30,6 +29,8 @@ struct Probe {
     is_acked: bool,
     /// The number of members that were sent a ping-req and have not returned a nack.
     missing_nacks: usize,
+    /// The local health multiplier when the probe started.
+    multiplier: u32,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -37,6 +38,13 @@ pub(super) struct Relay<A> {
     pub(super) requester: A,
     /// The sequence number of the requester's probe.
     pub(super) seq: u32,
+}
+
+/// What a ping carries. One that is likely to be lost must not use up the transmissions of updates.
+#[derive(Clone, Copy)]
+pub(super) enum Piggyback {
+    Updates,
+    Nothing,
 }
 
 /// The maximum number of relayed pings in flight, far more than arrive in one probe interval.
@@ -49,19 +57,11 @@ impl<A> Prober<A> {
             last_seq: seq,
             probe: None,
             relays: BTreeMap::new(),
-            round: Vec::new(),
+            last_ack: None,
         }
     }
 
-    /// Inserts a member at a random position in the current round.
-    pub(super) fn add(&mut self, index: u32, rng: &mut SeededRng) {
-        self.round.push(index);
-        let last = self.round.len() - 1;
-        let other = random_below(rng, self.round.len());
-        self.round.swap(last, other);
-    }
-
-    const fn next_seq(&mut self) -> u32 {
+    pub(super) const fn next_seq(&mut self) -> u32 {
         self.last_seq = self.last_seq.wrapping_add(1);
         self.last_seq
     }
@@ -72,79 +72,9 @@ impl<A> Prober<A> {
             probe.missing_nacks = probe.missing_nacks.saturating_sub(1);
         }
     }
-
-    /// Returns the next target in round-robin order, reshuffled each round, so that two probes of a
-    /// member are at most two rounds apart.
-    fn next_target(&mut self, table: &MemberTable<impl Sized>, rng: &mut SeededRng) -> Option<u32> {
-        let is_eligible =
-            |index: &u32| *index != LOCAL_INDEX && table.get(*index).state().is_active();
-
-        // If the current round has no eligible member left, try once more with a new round.
-        for _ in 0..2 {
-            while let Some(index) = self.round.pop() {
-                if is_eligible(&index) {
-                    return Some(index);
-                }
-            }
-
-            for index in (0..table.slot_count()).filter(is_eligible) {
-                self.add(index, rng);
-            }
-        }
-
-        None
-    }
-}
-
-fn random_below(rng: &mut SeededRng, limit: usize) -> usize {
-    // The modulo bias is negligible at any realistic cluster size.
-    (rng.next_u64() % limit.max(1) as u64) as usize
 }
 
 impl<A: Clone + Eq> Gossip<A> {
-    pub(super) fn random_below(&mut self, limit: usize) -> usize {
-        random_below(&mut self.rng, limit)
-    }
-
-    /// Returns the indexes of up to `count` random peers whose state matches `predicate`.
-    pub(super) fn random_members(
-        &mut self,
-        count: usize,
-        predicate: impl Fn(MemberState) -> bool,
-    ) -> Vec<u32> {
-        let slot_count = self.table.slot_count();
-        let count = count.min(slot_count as usize);
-        let is_eligible = |gossip: &Self, index| {
-            index != LOCAL_INDEX && predicate(gossip.table.get(index).state())
-        };
-
-        let mut chosen = Vec::with_capacity(count);
-
-        // Most members are active, so a few random draws usually suffice. A full scan is slow with
-        // thousands of members.
-        for _ in 0..count * 4 {
-            let index = self.random_below(slot_count as usize) as u32;
-            if chosen.len() < count && is_eligible(self, index) && !chosen.contains(&index) {
-                chosen.push(index);
-            }
-        }
-
-        if chosen.len() < count {
-            chosen = (0..slot_count)
-                .filter(|index| is_eligible(self, *index))
-                .collect();
-
-            for position in 0..count.min(chosen.len()) {
-                let other = position + self.random_below(chosen.len() - position);
-                chosen.swap(position, other);
-            }
-
-            chosen.truncate(count);
-        }
-
-        chosen
-    }
-
     /// Finishes the previous probe and starts the next one.
     pub(super) fn start_probe(&mut self, now: Duration) {
         if let Some(probe) = self.prober.probe.take() {
@@ -157,36 +87,53 @@ impl<A: Clone + Eq> Gossip<A> {
             now + self.config.probe_interval * multiplier,
         );
 
-        let Some(index) = self.prober.next_target(&self.table, &mut self.rng) else {
+        for index in self.neighbors.update(&self.table, &mut self.rng) {
+            self.table.get_mut(index).phi_accrual = self.new_phi_accrual(now);
+        }
+
+        let Some(index) = self.neighbors.next(&mut self.rng) else {
             self.contact_seeds();
             return;
         };
 
         let seq = self.prober.next_seq();
-        let target = self.table.get(index);
-        let id = target.member.id.clone();
-        let to = target.member.address.clone();
-        let generation = id.generation;
-        let ping = Body::Ping { seq, generation };
-        match target.state() {
-            // Send the suspicion with the ping, so that the target can refute it.
-            MemberState::Suspect => {
-                let updates = vec![target.to_update()];
-                self.send_with_updates(to, ping, updates);
-            }
-            _ => self.send(to, ping),
-        }
+        self.ping(index, seq, Piggyback::Updates);
 
         self.stats.probes += 1;
         self.prober.probe = Some(Probe {
             seq,
-            target: id,
+            target: self.table.get(index).member.id.clone(),
             is_acked: false,
             missing_nacks: 0,
+            multiplier,
         });
 
         let deadline = now + self.config.probe_timeout * multiplier;
         self.timers.set(Timer::ProbeTimeout, deadline);
+    }
+
+    /// Forgets the probes in flight, without any conclusion.
+    pub(super) fn cancel_probes(&mut self) {
+        self.prober.probe = None;
+        self.timers.cancel(&Timer::ProbeTimeout);
+        self.end_sweep();
+    }
+
+    pub(super) fn ping(&mut self, index: u32, seq: u32, piggyback: Piggyback) {
+        let target = self.table.get(index);
+        let to = target.member.address.clone();
+        let generation = target.member.id.generation;
+        let ping = Body::Ping { seq, generation };
+
+        match (target.state(), piggyback) {
+            // Send the suspicion with the ping, so that the target can refute it.
+            (MemberState::Suspect, _) => {
+                let updates = vec![target.to_update()];
+                self.send_with_updates(to, ping, updates);
+            }
+            (_, Piggyback::Updates) => self.send(to, ping),
+            (_, Piggyback::Nothing) => self.send_with_updates(to, ping, Vec::new()),
+        }
     }
 
     /// Starts a sync with every address that may lead to a cluster. Runs while this node has no
@@ -223,54 +170,59 @@ impl<A: Clone + Eq> Gossip<A> {
         // were sent, there is no evidence either way.
         self.health.degrade(probe.missing_nacks);
 
-        let Some(index) = self.table.find(&probe.target.name) else {
+        let Some(index) = self.table.find_active(&probe.target) else {
             return;
         };
+        self.accuse(now, index);
 
-        let entry = self.table.get(index);
-        if entry.member.id == probe.target && entry.state().is_active() {
-            let incarnation = entry.incarnation;
-            let accuser = self.local_member().id.name.clone();
-            self.mark_suspect(now, index, incarnation, |suspicion, config| {
-                suspicion.confirm(&[accuser], config)
-            });
+        let is_single_failure = probe.missing_nacks == 0 && self.table.suspect_count() == 1;
+        if !is_single_failure {
+            self.start_sweep(now, probe.multiplier);
         }
     }
 
-    /// Probes the target indirectly after the direct probe timed out, in case only the direct route
-    /// is broken.
-    pub(super) fn send_ping_reqs(&mut self) {
+    /// Suspects the member at `index`, which has failed a probe of this node.
+    pub(super) fn accuse(&mut self, now: Duration, index: u32) {
+        let incarnation = self.table.get(index).incarnation;
+        let accuser = self.local_member().id.name.clone();
+        self.mark_suspect(now, index, incarnation, |suspicion, config| {
+            suspicion.confirm(&[accuser], config)
+        });
+    }
+
+    pub(super) fn handle_probe_timeout(&mut self) {
         let probe = self.prober.probe.as_ref();
         let Some(probe) = probe.filter(|probe| !probe.is_acked) else {
             return;
         };
-
-        let seq = probe.seq;
-        let generation = probe.target.generation;
-        let Some(target) = self.table.find(&probe.target.name) else {
+        let Some(index) = self.table.find_active(&probe.target) else {
             return;
         };
 
-        // Draw one more than needed, because the target may be among them.
-        let mut helpers =
-            self.random_members(self.config.indirect_checks + 1, MemberState::is_active);
-        helpers.retain(|helper| *helper != target);
-        helpers.truncate(self.config.indirect_checks);
+        let helper_count = self.retry_ping(index, probe.seq, self.config.indirect_checks);
+        if let Some(probe) = &mut self.prober.probe {
+            probe.missing_nacks = helper_count;
+        }
+    }
 
+    /// Pings the member at `index` again, and also through up to `helper_count` others, in case
+    /// only the direct route is broken. Returns how many of those were asked.
+    pub(super) fn retry_ping(&mut self, index: u32, seq: u32, helper_count: usize) -> usize {
+        self.ping(index, seq, Piggyback::Nothing);
+
+        let helpers = self.random_helpers(helper_count, index);
         for helper in &helpers {
-            let address = self.table.get(target).member.address.clone();
-            let to = self.table.get(*helper).member.address.clone();
+            let target = &self.table.get(index).member;
             let ping = Body::PingReq {
                 seq,
-                address,
-                generation,
+                address: target.address.clone(),
+                generation: target.id.generation,
             };
-            self.send(to, ping);
+            let to = self.table.get(*helper).member.address.clone();
+            self.send_with_updates(to, ping, Vec::new());
         }
 
-        if let Some(probe) = &mut self.prober.probe {
-            probe.missing_nacks = helpers.len();
-        }
+        helpers.len()
     }
 
     pub(super) fn send_ack(&mut self, to: A, seq: u32) {
@@ -278,8 +230,9 @@ impl<A: Clone + Eq> Gossip<A> {
         self.send(to, Body::Ack { seq, digest });
     }
 
-    /// Forwards or records an ack. Returns `true` if it is the first ack of this node's own probe.
-    pub(super) fn handle_ack(&mut self, seq: u32) -> bool {
+    /// Forwards or records an ack. Returns `true` if it is the first ack of the probe of this
+    /// interval.
+    pub(super) fn handle_ack(&mut self, now: Duration, seq: u32) -> bool {
         if let Some(relay) = self.prober.relays.remove(&seq) {
             self.timers.cancel(&Timer::Relay(seq));
             self.send_ack(relay.requester, relay.seq);
@@ -289,9 +242,13 @@ impl<A: Clone + Eq> Gossip<A> {
         match &mut self.prober.probe {
             Some(probe) if probe.seq == seq && !probe.is_acked => {
                 probe.is_acked = true;
+                self.prober.last_ack = Some((now, probe.target.clone()));
                 true
             }
-            _ => false,
+            _ => {
+                self.handle_sweep_ack(now, seq);
+                false
+            }
         }
     }
 
@@ -313,7 +270,7 @@ impl<A: Clone + Eq> Gossip<A> {
         // Time out early, so that the nack reaches the requester before its probe ends.
         let deadline = now + self.config.probe_timeout * 4 / 5;
         self.timers.set(Timer::Relay(seq), deadline);
-        self.send(to, Body::Ping { seq, generation });
+        self.send_with_updates(to, Body::Ping { seq, generation }, Vec::new());
     }
 
     pub(super) fn handle_relay_timeout(&mut self, seq: u32) {

@@ -4,8 +4,8 @@
 //!
 //! Being declared down is final for a generation, and after a partition each side considers the
 //! other down. If both sides rejoined, one briefly isolated node would invalidate every reference
-//! in the cluster. Only the smaller side therefore rejoins, and it discards its view of the other
-//! members. The digest of the members breaks a tie.
+//! in the cluster. Only the smaller side therefore rejoins. Its nodes forget whom they have
+//! declared down, and keep the members of their own side.
 //!
 //! A node does not rejoin on the word of a single member, but waits for a second one to agree.
 //! Otherwise a few unhealthy nodes could force healthy ones to rejoin.
@@ -14,15 +14,18 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom_machine::{NodeGeneration, Timers};
+use greenroom_machine::NodeGeneration;
 
-use super::broadcast::BroadcastQueue;
+use super::local_health::LocalHealth;
 use super::machine::{Gossip, MembershipEvent, Phase, Timer};
 use super::member::{MemberId, MemberState};
-use super::member_table::{LOCAL_INDEX, MemberTable};
-use super::message::{Body, Update};
+use super::member_table::LOCAL_INDEX;
+use super::message::{Body, Side, Update};
 use super::metadata::Metadata;
-use super::probe::Prober;
+use super::suspicion::Suspicion;
+
+/// How long a leave waits for the members to acknowledge this node's broadcasts.
+const BROADCAST_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl<A: Clone + Eq> Gossip<A> {
     pub(super) fn apply_local_update(&mut self, now: Duration, id: &MemberId, update: &Update<A>) {
@@ -89,15 +92,29 @@ impl<A: Clone + Eq> Gossip<A> {
         self.refute(now, self.table.local().incarnation);
     }
 
+    pub(super) fn leave_after_broadcasts(&mut self, now: Duration) {
+        if self.phase == Phase::Active && self.timers.get(&Timer::Leave).is_none() {
+            self.timers.set(Timer::Leave, now + BROADCAST_DRAIN_TIMEOUT);
+        }
+    }
+
     /// Starts a graceful leave. The node keeps running until the update has been disseminated.
     pub(super) fn leave(&mut self, now: Duration) {
         self.phase = Phase::Leaving;
-        for timer in [Timer::ProbeInterval, Timer::ProbeTimeout, Timer::Reconnect] {
+        self.stats.abandoned_broadcasts = self.pending_broadcasts() as u64;
+
+        self.cancel_probes();
+        for timer in [
+            Timer::Leave,
+            Timer::ProbeInterval,
+            Timer::Reconnect,
+            Timer::QuickReconnect,
+        ] {
             self.timers.cancel(&timer);
         }
 
         self.table.set_state(LOCAL_INDEX, MemberState::Left);
-        self.broadcast_queue.push_member(LOCAL_INDEX);
+        self.updates.push(LOCAL_INDEX);
         self.timers.set(Timer::Gossip, now);
     }
 
@@ -111,6 +128,25 @@ impl<A: Clone + Eq> Gossip<A> {
         }
     }
 
+    fn local_side(&self) -> Side {
+        let mut entries = self.table.iter();
+        let first = entries.find(|entry| entry.state() == MemberState::Alive);
+        Side {
+            member_count: self.table.alive_count() as u32,
+            first_member: first
+                .unwrap_or_else(|| self.table.local())
+                .member
+                .id
+                .name
+                .clone(),
+        }
+    }
+
+    /// Returns whether this node keeps its generation when it meets `sender` of another `side`.
+    fn outranks(&self, sender: &MemberId, side: &Side) -> bool {
+        self.local_side().rank(&self.local_member().id.name) > side.rank(&sender.name)
+    }
+
     /// Handles a message from a member that is down in the local view by telling it to rejoin. If
     /// each considers the other down, there was a network partition, and the smaller side rejoins.
     pub(super) fn handle_down_sender(
@@ -120,15 +156,10 @@ impl<A: Clone + Eq> Gossip<A> {
         sender: &MemberId,
         body: &Body<A>,
     ) {
-        let local_partition = (self.peer_count() + 1, self.table.digest());
         match body {
             Body::DeclaredDown { generation, .. }
                 if *generation != self.local_member().id.generation => {}
-            Body::DeclaredDown {
-                member_count,
-                digest,
-                ..
-            } if (*member_count, *digest) > local_partition => {
+            Body::DeclaredDown { side, .. } if !self.outranks(sender, side) => {
                 self.rejoin_via(now, from);
             }
             _ => self.send_declared_down(from, sender),
@@ -138,7 +169,13 @@ impl<A: Clone + Eq> Gossip<A> {
     /// Handles an active member declaring this node down. If the whole cluster agrees, the next
     /// member contacted declares the same, and this node rejoins. If other members keep acking
     /// probes, the sender has missed an update and is told to rejoin instead.
-    pub(super) fn handle_declared_down(&mut self, now: Duration, from: A, sender: &MemberId) {
+    pub(super) fn handle_declared_down(
+        &mut self,
+        now: Duration,
+        from: A,
+        sender: &MemberId,
+        side: &Side,
+    ) {
         /// The number of acked probes after which this node concludes that the rest of the cluster
         /// disagrees with the peer that declared it down.
         const MIN_ACKED_PROBES: u32 = 3;
@@ -148,10 +185,28 @@ impl<A: Clone + Eq> Gossip<A> {
             return;
         }
 
+        // A minority has noticed a short partition first. Without a recent ack, however, this node
+        // may have been away, and its idea of a majority outdated.
+        let outranks = self.outranks(sender, side);
+        let member_count = self.table.active_count();
+        let patience = self.config.min_suspicion_timeout(member_count);
+        let last_ack = self.prober.last_ack.as_ref();
+        let is_accepted = last_ack.is_some_and(|(at, _)| now < at.saturating_add(patience));
+        if outranks && is_accepted && (side.member_count as usize) < member_count.div_ceil(2) {
+            self.send_declared_down(from, sender);
+            return;
+        }
+
         match &self.declared_down_by {
             Some((declarer, acked_probes)) if *declarer == sender.name => {
-                if *acked_probes >= MIN_ACKED_PROBES {
+                if *acked_probes < MIN_ACKED_PROBES {
+                    return;
+                }
+
+                if outranks {
                     self.send_declared_down(from, sender);
+                } else {
+                    self.rejoin_via(now, from);
                 }
             }
             // A second member agrees, and no probe was acked in between.
@@ -163,8 +218,7 @@ impl<A: Clone + Eq> Gossip<A> {
     pub(super) fn send_declared_down(&mut self, to: A, target: &MemberId) {
         let body = Body::DeclaredDown {
             generation: target.generation,
-            member_count: self.peer_count() + 1,
-            digest: self.table.digest(),
+            side: self.local_side(),
         };
         self.send_with_updates(to, body, Vec::new());
     }
@@ -180,58 +234,71 @@ impl<A: Clone + Eq> Gossip<A> {
         }
     }
 
-    /// Starts a generation later than both `previous` and the current one, and discards the
-    /// membership view.
+    /// Starts a generation later than both `previous` and the current one, which has declared no
+    /// member down.
     fn rejoin(&mut self, now: Duration, previous: NodeGeneration) {
-        // Include down members: they may have recovered and know no other node.
+        // The down members may have recovered and know no other node. Keep room for those that are
+        // still missing since an earlier rejoin.
         let fanout = self.config.fanout;
-        let active = self.random_members(fanout, MemberState::is_active);
         let down = self.random_members(fanout, |state| state == MemberState::Down);
-
-        // Keep room for the members that are still missing since an earlier rejoin.
         self.rejoin_addresses
             .retain(|address| !self.table.has_address(address));
-        let addresses = active
+        let addresses = down
             .into_iter()
-            .chain(down)
             .map(|index| self.table.get(index).member.address.clone());
         self.rejoin_addresses.splice(..0, addresses);
-        self.rejoin_addresses.truncate(fanout * 3);
+        self.rejoin_addresses.truncate(fanout.saturating_mul(3));
 
-        let members: Vec<_> = self.members().cloned().collect();
+        // The nonce tells the members that have never lost this node that it has not restarted.
         let mut local = self.local_member().clone();
-        let highest = previous.number().max(local.id.generation.number());
-        local.id.generation = NodeGeneration::new(0, highest, self.rng.next_u64());
+        let current = local.id.generation;
+        let highest = previous.number().max(current.number());
+        local.id.generation = NodeGeneration::new(0, highest, current.nonce());
 
-        for member in members {
-            if member.id.name != local.id.name {
-                self.pending_down.push(member);
-            }
-        }
         self.flush_down_events();
         self.emit(MembershipEvent::Rejoining(local.id.clone()));
 
-        self.table = MemberTable::new(local);
-        for (_, index) in &mut self.seeds {
-            *index = LOCAL_INDEX;
-        }
-        self.broadcast_queue = BroadcastQueue::default();
-        self.prober = Prober::new(self.rng.next_u32());
-        self.timers = Timers::new();
-        self.broadcast_seq = 0;
+        let phi_accrual = self.table.local().phi_accrual;
+        self.table
+            .replace(LOCAL_INDEX, Arc::new(local), 0, phi_accrual);
+        self.withdraw_verdicts(now);
+        self.cancel_probes();
+        self.health = LocalHealth::default();
         self.declared_down_by = None;
 
-        self.timers
-            .set(Timer::ProbeInterval, now + self.config.probe_interval);
-        self.timers.set(
-            Timer::Reconnect,
-            now.saturating_add(self.config.reconnect_interval),
-        );
-        self.timers.set(
-            Timer::FormerMembers,
-            now.saturating_add(self.config.tombstone_timeout),
-        );
+        let config = &self.config;
+        for (timer, delay) in [
+            (Timer::ProbeInterval, config.probe_interval),
+            (Timer::ResendBroadcasts, config.probe_timeout),
+            (Timer::Reconnect, config.reconnect_interval),
+            (Timer::FormerMembers, config.tombstone_timeout),
+        ] {
+            self.timers.set(timer, now.saturating_add(delay));
+        }
 
         self.disseminate(now, LOCAL_INDEX);
+    }
+
+    /// Forgets the down members, and lets the suspicions start again: it was this node that was cut
+    /// off.
+    fn withdraw_verdicts(&mut self, now: Duration) {
+        for index in LOCAL_INDEX + 1..self.table.slot_count() {
+            let entry = self.table.get(index);
+            match entry.state() {
+                MemberState::Alive => {}
+                MemberState::Suspect => {
+                    self.table.get_mut(index).suspicion = Some(Box::new(Suspicion::new(now)));
+                    self.schedule_suspicion(index);
+                }
+                MemberState::Down => self.remove_tombstone(index),
+                // A name conflict has cancelled all timers. A vacant slot has this state, too.
+                MemberState::Left => {
+                    if self.table.find(&entry.member.id.name) == Some(index) {
+                        let deadline = now.saturating_add(self.config.tombstone_timeout);
+                        self.timers.set(Timer::Tombstone(index), deadline);
+                    }
+                }
+            }
+        }
     }
 }

@@ -13,6 +13,6 @@ pub struct GossipStats {
     /// The number of messages refused because they were malformed, the cluster name or protocol
     /// version differed, or the cluster was full.
     pub refused_messages: u64,
-    /// The number of broadcasts dropped before their retransmit limit because the queue was full.
-    pub broadcast_overflows: u64,
+    /// The number of broadcasts that some member had not acknowledged when this node left.
+    pub abandoned_broadcasts: u64,
 }

@@ -35,7 +35,6 @@ fn any_member() -> impl Strategy<Value = Arc<Member<u64>>> {
 
 fn any_update() -> impl Strategy<Value = Update<u64>> {
     let accusers = vec((0..NODE_COUNT as usize).prop_map(name), 0..6);
-    let payload = BroadcastPayload::new("hear").expect("payload is within the size limit");
     prop_oneof![
         4 => (any_counter(), any_member())
             .prop_map(|(incarnation, member)| Update::Alive(incarnation, member)),
@@ -44,10 +43,6 @@ fn any_update() -> impl Strategy<Value = Update<u64>> {
         1 => (any_counter(), any_member_id())
             .prop_map(|(incarnation, id)| Update::Down(incarnation, id)),
         1 => any_member_id().prop_map(Update::Left),
-        1 => (any_member_id(), any_counter()).prop_map(move |(from, seq)| {
-            let payload = payload.clone();
-            Update::Broadcast(Broadcast { from, seq, payload })
-        }),
     ]
 }
 
@@ -59,6 +54,18 @@ fn any_range() -> impl Strategy<Value = SyncRange<u64>> {
         vec(any_update(), 0..4).prop_map(RangeSummary::Full),
     ];
     (end, summary).prop_map(|(end, summary)| SyncRange { end, summary })
+}
+
+fn any_seq() -> impl Strategy<Value = u64> {
+    prop_oneof![9 => 0_u64..6, 1 => u64::MAX - 2..=u64::MAX]
+}
+
+fn any_route() -> impl Strategy<Value = Route> {
+    (any_member_id(), any_member_id(), 0_u64..2).prop_map(|(origin, receiver, stream)| Route {
+        origin,
+        receiver,
+        stream,
+    })
 }
 
 fn any_body() -> impl Strategy<Value = Body<u64>> {
@@ -76,13 +83,22 @@ fn any_body() -> impl Strategy<Value = Body<u64>> {
         }),
         any_counter().prop_map(Body::Nack),
         vec(any_range(), 0..4).prop_map(Body::Sync),
-        (generation(), 0_u32..9, any::<u64>()).prop_map(|(generation, member_count, digest)| {
-            Body::DeclaredDown {
-                generation,
-                member_count,
-                digest,
+        (generation(), 0_u32..9, 0..NODE_COUNT as usize).prop_map(|(generation, count, first)| {
+            let side = Side {
+                member_count: count,
+                first_member: name(first),
+            };
+            Body::DeclaredDown { generation, side }
+        }),
+        (any_route(), any_seq(), 0_usize..3).prop_map(|(route, first_seq, count)| {
+            Body::Broadcasts {
+                route,
+                first_seq,
+                payloads: vec![payload("hear"); count],
             }
         }),
+        (any_route(), any_seq())
+            .prop_map(|(route, next_seq)| Body::BroadcastAck { route, next_seq }),
         Just(Body::Refused(RejectReason::ClusterFull(3))),
     ]
 }
@@ -91,6 +107,7 @@ fn any_body() -> impl Strategy<Value = Body<u64>> {
 enum Step {
     Receive(MemberId, Body<u64>, Vec<Update<u64>>),
     Run(u64),
+    Broadcast,
     /// Makes a peer stop or resume responding.
     ToggleUnresponsive(u64),
 }
@@ -100,6 +117,7 @@ fn any_step() -> impl Strategy<Value = Step> {
         6 => (any_member_id(), any_body(), vec(any_update(), 0..4))
             .prop_map(|(from, body, updates)| Step::Receive(from, body, updates)),
         3 => (0_u64..8_000).prop_map(Step::Run),
+        1 => Just(Step::Broadcast),
         1 => (1..NODE_COUNT).prop_map(Step::ToggleUnresponsive),
     ]
 }
@@ -118,6 +136,7 @@ proptest! {
             match step {
                 Step::Receive(from, body, updates) => node.receive_from(from, body, updates),
                 Step::Run(millis) => node.run(Duration::from_millis(millis)),
+                Step::Broadcast => node.input(Input::Broadcast(payload("hear"))),
                 Step::ToggleUnresponsive(index) => {
                     if !node.unresponsive.remove(&index) {
                         node.unresponsive.insert(index);
@@ -126,7 +145,8 @@ proptest! {
             }
             node.take_events().iter().for_each(|event| checker.observe(1, event));
             node.gossip.table.check_invariants();
-            node.gossip.broadcast_queue.check_invariants();
+            node.gossip.updates.check_invariants();
+            node.gossip.outbox.check_invariants();
             let bytes: usize =
                 node.take_sent().iter().map(|(_, message)| message.encode().len()).sum();
             prop_assert!(bytes < 100_000, "expected under 100 kB per step, sent {} bytes", bytes);

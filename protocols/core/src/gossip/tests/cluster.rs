@@ -9,6 +9,8 @@ use super::*;
 pub(super) struct Peer {
     gossip: Gossip<NodeId>,
     boot_count: u32,
+    /// The time of the last input.
+    now: Duration,
     /// The approximate number of bytes sent.
     sent_bytes: usize,
 }
@@ -25,6 +27,7 @@ impl Machine for Peer {
     type Output = Output<NodeId>;
 
     fn handle(&mut self, now: Duration, peer_input: PeerInput) {
+        self.now = now;
         match peer_input {
             PeerInput::Gossip(input) => self.gossip.handle(now, input),
             PeerInput::SetMembers(members) => {
@@ -45,6 +48,10 @@ impl Machine for Peer {
             const HEADER_SIZE: usize = 48;
             self.sent_bytes +=
                 HEADER_SIZE + message.updates.iter().map(Update::size).sum::<usize>();
+        }
+
+        if let Output::Event(MembershipEvent::BroadcastReceived(..)) = &output {
+            self.gossip.handle(self.now, Input::BroadcastsHandled(1));
         }
 
         Some(output)
@@ -271,6 +278,7 @@ fn boot_peer(boot: &Boot<()>, config: &GossipConfig, seeds: &[NodeId]) -> Peer {
     Peer {
         gossip,
         boot_count,
+        now: boot.now,
         sent_bytes,
     }
 }

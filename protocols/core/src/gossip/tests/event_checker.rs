@@ -54,20 +54,22 @@ impl EventChecker {
                 .iter()
                 .for_each(|member| self.remove_member(&member.id)),
             MembershipEvent::Left(member) => self.remove_member(&member.id),
-            MembershipEvent::Suspect(member)
-            | MembershipEvent::Refuted(member)
-            | MembershipEvent::Updated(member) => {
+            MembershipEvent::Updated(member) => {
+                let id = member.id.clone();
+                let previous = self.active.insert(id.name.clone(), id);
+                let is_continued =
+                    |old: MemberId| old.is_same_process(&member.id) && old <= member.id;
+                assert!(previous.is_some_and(is_continued), "{event:?}");
+            }
+            MembershipEvent::Suspect(member) | MembershipEvent::Refuted(member) => {
                 assert_eq!(
                     self.active.get(&member.id.name),
                     Some(&member.id),
                     "{event:?}"
                 );
             }
-            // A new generation starts with an empty view.
-            MembershipEvent::Rejoining(_) => {
-                assert!(self.active.is_empty());
-                self.departed.clear();
-            }
+            // A new generation has declared nobody down.
+            MembershipEvent::Rejoining(_) => self.departed.clear(),
             // A broadcast may arrive after its sender has departed.
             MembershipEvent::BroadcastReceived(..)
             | MembershipEvent::Refused(..)

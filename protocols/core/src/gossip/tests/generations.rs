@@ -21,12 +21,11 @@ fn node_with_down_peers(peer_count: u64, down: &[u64]) -> TestNode {
 }
 
 fn declared_down(generation: NodeGeneration, member_count: u32) -> Body<u64> {
-    let digest = 0;
-    Body::DeclaredDown {
-        generation,
+    let side = Side {
         member_count,
-        digest,
-    }
+        first_member: name(0),
+    };
+    Body::DeclaredDown { generation, side }
 }
 
 fn is_rejoining(event: &MembershipEvent<u64>) -> bool {
@@ -75,18 +74,8 @@ fn message_from_down_member_is_answered_with_declared_down() {
     node.receive(4, Body::Ping { seq: 1, generation }, Vec::new());
 
     let (to, message) = node.take_sent().remove(0);
-    let digest = node.gossip.table.digest();
-    let generation = member_id(4).generation;
-    let member_count = 9;
     assert_eq!(to, 4);
-    assert_eq!(
-        message.body,
-        Body::DeclaredDown {
-            generation,
-            member_count,
-            digest
-        }
-    );
+    assert_eq!(message.body, declared_down(member_id(4).generation, 9));
 }
 
 #[test]
@@ -108,26 +97,29 @@ fn node_declared_down_rejoins_with_new_generation() {
     let local = node.gossip.local_member().clone();
     assert!(local.id.generation > member_id(0).generation);
 
-    let all = (1..=9).map(member).collect();
-    assert_eq!(
-        node.take_events(),
-        [
-            MembershipEvent::Down(all),
-            MembershipEvent::Rejoining(local.id)
-        ]
-    );
-    assert_eq!(node.gossip.members().count(), 1);
+    assert_eq!(node.take_events(), [MembershipEvent::Rejoining(local.id)]);
+    assert_eq!(node.gossip.members().count(), 10);
 
     let (to, message) = node.take_sent().remove(0);
     assert!(matches!((to, message.body), (1, Body::Sync(_))));
+}
 
-    // The first sync may be lost, so the node also contacts other former peers.
-    node.run(secs(1));
-    let contacted: BTreeSet<_> = node.take_sent().into_iter().map(|(to, _)| to).collect();
-    assert!(
-        contacted.contains(&1) && contacted.len() > 2,
-        "{contacted:?}"
-    );
+#[test]
+fn member_that_rejoins_without_having_been_lost_is_only_updated() {
+    let mut node = TestNode::with_peers(9);
+    node.receive_update(suspect(4, 0, &[1]));
+    node.take_events();
+
+    let mut rejoined = Member::clone(&member(4));
+    rejoined.id.generation = NodeGeneration::new(1_001, 0, rejoined.id.generation.nonce());
+    let rejoined = Arc::new(rejoined);
+    node.receive_update(Update::Alive(0, Arc::clone(&rejoined)));
+
+    let expected = [
+        MembershipEvent::Updated(Arc::clone(&rejoined)),
+        MembershipEvent::Refuted(rejoined),
+    ];
+    assert_eq!(node.take_events(), expected);
 }
 
 #[test]
@@ -145,19 +137,8 @@ fn lone_peer_declaring_a_healthy_node_down_is_told_to_rejoin() {
     node.receive(4, declared_down(member_id(0).generation, 9), Vec::new());
 
     let (to, message) = node.take_sent().remove(0);
-    let Body::DeclaredDown {
-        generation,
-        member_count,
-        ..
-    } = message.body
-    else {
-        panic!("{message:?}");
-    };
-
-    assert_eq!(
-        (to, generation, member_count),
-        (4, member_id(4).generation, 10)
-    );
+    assert_eq!(to, 4);
+    assert_eq!(message.body, declared_down(member_id(4).generation, 10));
     assert_eq!(node.take_events(), []);
 
     // In a two-node cluster there is no third member to confirm.

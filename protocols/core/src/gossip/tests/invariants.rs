@@ -123,7 +123,7 @@ fn run_with_faults(count: u32, seeds: u64) -> Coverage {
             let gossip = cluster.gossip(node);
             assert!(gossip.table.known_count() <= count);
             gossip.table.check_invariants();
-            gossip.broadcast_queue.check_invariants();
+            gossip.updates.check_invariants();
         }
 
         cluster.world.coverage()

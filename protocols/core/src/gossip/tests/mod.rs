@@ -15,6 +15,7 @@ use super::*;
 
 mod anti_entropy;
 mod arbitrary_messages;
+mod broadcasts;
 mod cluster;
 mod convergence;
 mod dissemination;
@@ -22,6 +23,7 @@ mod event_checker;
 mod generations;
 mod invalid_input;
 mod invariants;
+mod partitions;
 mod probing;
 mod scenarios;
 mod suspicion;
@@ -30,6 +32,10 @@ mod wire;
 
 const fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
+}
+
+fn payload(text: &str) -> BroadcastPayload {
+    BroadcastPayload::new(text).expect("payload is within the size limit")
 }
 
 fn name(number: usize) -> NodeName {

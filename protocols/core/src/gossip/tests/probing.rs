@@ -32,17 +32,43 @@ fn run_until_probe_of(node: &mut TestNode, target: u64) -> u32 {
 }
 
 #[test]
-fn each_member_is_probed_once_per_round_in_shuffled_order() {
+fn each_neighbor_is_probed_once_per_round_in_shuffled_order() {
     let mut node = TestNode::with_peers(40);
-    node.run(PROBE_INTERVAL * (5 * 40 - 1));
+    node.run(PROBE_INTERVAL * (5 * 10 - 1));
     let probes = node.take_recipients(is_ping);
-    let rounds: BTreeSet<_> = probes.chunks(40).collect();
+    let rounds: BTreeSet<_> = probes.chunks(10).collect();
     assert_eq!(rounds.len(), 5, "expected a new order in each round");
 
-    for round in rounds {
-        let mut round = round.to_vec();
-        round.sort_unstable();
-        assert_eq!(round, (1..=40).collect::<Vec<_>>());
+    let targets: BTreeSet<_> = rounds.into_iter().map(BTreeSet::from_iter).collect();
+    let sizes: Vec<_> = targets.iter().map(BTreeSet::len).collect();
+    assert_eq!(sizes, [10], "expected the same ten members in each round");
+}
+
+#[test]
+fn each_member_is_probed_by_the_ten_that_it_probes() {
+    let mut probes = BTreeSet::new();
+    for local in 0..40 {
+        let peers = (0..40).filter(|peer| *peer != local).map(member).collect();
+        let mut node = TestNode::new(local, peers, GossipConfig::default());
+        node.run(PROBE_INTERVAL * 30);
+        probes.extend(node.take_recipients(is_ping).iter().map(|to| (local, *to)));
+    }
+
+    assert_eq!(probes.len(), 40 * 10);
+    assert!(
+        probes
+            .iter()
+            .all(|&(from, to)| probes.contains(&(to, from)))
+    );
+}
+
+#[test]
+fn phi_stays_low_for_members_that_are_not_probed() {
+    let mut node = TestNode::with_peers(40);
+    node.run(secs(600));
+    for peer in 1..=40 {
+        let phi = node.gossip.phi(node.now, &name(peer));
+        assert!(phi.is_some_and(|phi| phi < 2.0), "{phi:?}");
     }
 }
 
@@ -107,7 +133,8 @@ fn unresponsive_member_is_suspected_after_the_probe_interval() {
 
 #[test]
 fn missing_nacks_raise_local_health_multiplier_and_acks_lower_it() {
-    let mut node = TestNode::with_peers(10);
+    // A node that nobody answers would otherwise soon have no members left.
+    let mut node = TestNode::with_config(10, GossipConfig::default().suspicion_mult(100));
     node.unresponsive = (1..=10).collect();
     node.run(PROBE_INTERVAL * 2);
     assert_eq!(node.gossip.local_health_multiplier(), 4);
@@ -115,11 +142,12 @@ fn missing_nacks_raise_local_health_multiplier_and_acks_lower_it() {
     node.run(PROBE_INTERVAL * 12);
     assert_eq!(node.gossip.local_health_multiplier(), 9);
 
-    node.take_sent();
-    while node.take_recipients(is_ping).is_empty() {
+    let probes = node.gossip.stats().probes;
+    while node.gossip.stats().probes == probes {
         node.run(PROBE_INTERVAL / 10);
     }
 
+    node.take_sent();
     node.run(PROBE_TIMEOUT * 8);
     assert!(node.take_recipients(is_ping_req).is_empty());
 
@@ -228,4 +256,28 @@ fn gossip_targets_are_uniform_despite_many_tombstones() {
     let max = gossip_counts.iter().max().unwrap();
     let total = gossip_counts.iter().sum::<i32>();
     assert!(*max < total / 15, "{max} of {total}: {gossip_counts:?}");
+}
+
+#[test]
+fn node_that_has_missed_a_refutation_gets_it_from_the_suspect() {
+    let mut observer = TestNode::with_peers(40);
+    observer.receive_update(suspect(7, 0, &[1, 2, 3, 4]));
+    observer.unresponsive.insert(7);
+    observer.run(observer.suspicion_remaining(7) - PROBE_INTERVAL);
+    observer.take_sent();
+    observer.run(PROBE_TIMEOUT);
+
+    let mut sent = observer.take_sent().into_iter();
+    let (_, last_call) = sent.find(|(to, _)| *to == 7).expect("the suspect is asked");
+
+    let mut refuter = TestNode::new(7, vec![member(0), member(1)], GossipConfig::default());
+    refuter.receive_update(suspect(7, 0, &[1]));
+    refuter.run(secs(5));
+    refuter.take_sent();
+    refuter.receive(0, last_call.body, last_call.updates);
+
+    for (_, answer) in refuter.take_sent() {
+        observer.receive(7, answer.body, answer.updates);
+    }
+    assert_eq!(observer.state(7), Some(MemberState::Alive));
 }

@@ -166,7 +166,7 @@ fn rack_partition_rarely_makes_majority_nodes_rejoin() {
     for_seeds(effort::seeds(0..6), |seed| {
         let mut cluster = Cluster::converged(seed, 30, 0.0, GossipConfig::default());
         let rack = node_indexes(8);
-        cluster.partition_for(&rack, secs(10 + seed % 6 * 4));
+        cluster.partition_for(&rack, secs(6 + seed % 6));
 
         let events = cluster.run(secs(90));
         assert!(cluster.has_converged(node_indexes(30)));

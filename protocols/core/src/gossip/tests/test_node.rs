@@ -23,9 +23,9 @@ pub(super) fn member_id(node: u64) -> MemberId {
     }
 }
 
-/// Returns the ID of `node` with a later generation than `member_id` gives.
+/// Returns the ID of a later process of `node` than `member_id` gives.
 pub(super) fn restarted_id(node: u64) -> MemberId {
-    let generation = NodeGeneration::new(2_000, 0, node);
+    let generation = NodeGeneration::new(2_000, 0, node + 1);
     MemberId {
         generation,
         ..member_id(node)
@@ -159,14 +159,18 @@ impl TestNode {
             let to = *to;
 
             let digest = self.gossip.table.digest();
+            let mut from = member_id(to);
             let response = match message.body {
-                Body::Ping { seq, .. } => Body::Ack { seq, digest },
+                Body::Ping { seq, generation } => {
+                    from.generation = generation;
+                    Body::Ack { seq, digest }
+                }
                 Body::PingReq { seq, .. } => Body::Nack(seq),
                 _ => continue,
             };
 
             if !self.unresponsive.contains(&to) {
-                self.receive(to, response, Vec::new());
+                self.receive_from(from, response, Vec::new());
             }
         }
     }

@@ -9,6 +9,14 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+fn route() -> Route {
+    Route {
+        origin: member_id(3),
+        receiver: member_id(4),
+        stream: 9,
+    }
+}
+
 #[test]
 fn message_encodings_match_golden_bytes() {
     let seq = 300;
@@ -39,10 +47,27 @@ fn message_encodings_match_golden_bytes() {
         (
             Body::DeclaredDown {
                 generation,
-                member_count: 2,
-                digest,
+                side: Side {
+                    member_count: 2,
+                    first_member: name(3),
+                },
             },
-            "06e807050207",
+            "06e8070502026e33",
+        ),
+        (
+            Body::Broadcasts {
+                route: route(),
+                first_seq: 1,
+                payloads: vec![payload("hi")],
+            },
+            "08026e33e80703026e34e80704090101026869",
+        ),
+        (
+            Body::BroadcastAck {
+                route: route(),
+                next_seq: 2,
+            },
+            "09026e33e80703026e34e807040902",
         ),
         (
             Body::Refused(RejectReason::ClusterMismatch("a".to_owned())),
@@ -56,9 +81,9 @@ fn message_encodings_match_golden_bytes() {
         let mut message = message(2, body);
         message.updates.clear();
         let bytes = message.encode();
-        // Version 1, empty cluster name, "n2", its generation number and nonce, the body, no
+        // Version 2, empty cluster name, "n2", its generation number and nonce, the body, no
         // updates.
-        assert_eq!(hex(&bytes), format!("0100026e32e80702{expected}00"));
+        assert_eq!(hex(&bytes), format!("0200026e32e80702{expected}00"));
         assert_eq!(Message::decode(&bytes), Ok(message));
     }
 }
@@ -68,8 +93,6 @@ fn update_encodings_match_golden_bytes() {
     let mut with_metadata = Member::clone(&member(3));
     with_metadata.metadata = Metadata::default().tag("t").unwrap().set("k", "v").unwrap();
 
-    let payload = BroadcastPayload::new("hi").unwrap();
-    let from = member_id(3);
     let updates = [
         (
             Update::Alive(1, Arc::new(with_metadata)),
@@ -81,14 +104,6 @@ fn update_encodings_match_golden_bytes() {
         ),
         (Update::Down(1, member_id(3)), "0201026e33e80703"),
         (Update::Left(member_id(3)), "03026e33e80703"),
-        (
-            Update::Broadcast(Broadcast {
-                from,
-                seq: 1,
-                payload,
-            }),
-            "04026e33e8070301026869",
-        ),
     ];
 
     for (update, expected) in updates {
@@ -96,7 +111,7 @@ fn update_encodings_match_golden_bytes() {
         message.updates = vec![update];
         assert_eq!(
             hex(&message.encode()),
-            format!("0100026e32e807020001{expected}")
+            format!("0200026e32e807020001{expected}")
         );
     }
 }
@@ -112,15 +127,13 @@ fn oversized_metadata_or_payload_fails_to_decode() {
     let mut with_metadata = Member::clone(&member(4));
     with_metadata.metadata = metadata.unwrap();
 
-    let mut large = message(1, Body::Gossip);
-    large.updates = vec![
-        Update::Alive(1, Arc::new(with_metadata)),
-        Update::Broadcast(Broadcast {
-            from: member_id(1),
-            seq: 1,
-            payload: BroadcastPayload::new([b'y'; 1_024]).unwrap(),
-        }),
-    ];
+    let body = Body::Broadcasts {
+        route: route(),
+        first_seq: 1,
+        payloads: vec![BroadcastPayload::new([b'y'; 1_024]).unwrap()],
+    };
+    let mut large = message(1, body);
+    large.updates = vec![Update::Alive(1, Arc::new(with_metadata))];
 
     let bytes = large.encode();
     assert_eq!(Message::decode(&bytes), Ok(large));
