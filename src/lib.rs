@@ -69,8 +69,10 @@
 //! not change existing behavior. `docs/crate.md` in the repository describes each of them.
 //!
 //! - `remote`: references to actors on other nodes.
-//! - `protocols`: membership, Raft, locks, sharding, durable entities, sagas, two-phase commit and
-//!   logical clocks. Enables `remote`.
+//! - `membership`: discovery of nodes, failure detection and broadcasts by gossip. Enables
+//!   `remote`.
+//! - `protocols`: Raft, locks, sharding, durable entities, sagas, two-phase commit and logical
+//!   clocks. Enables `membership`.
 //! - `cluster`: the `Cluster`, which starts the protocols from one configuration. Enables
 //!   `protocols`.
 //! - `cache`, `consistency`, `crdt`, `paxos`, `pbft`, `rate-limit`: the optional protocols of those
@@ -109,7 +111,7 @@ pub mod crdt;
 pub mod durable;
 #[cfg(feature = "protocols")]
 pub mod lock;
-#[cfg(feature = "protocols")]
+#[cfg(feature = "membership")]
 pub mod membership;
 pub mod panic;
 #[cfg(feature = "paxos")]

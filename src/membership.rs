@@ -6,7 +6,7 @@
 //! al., 2002) with Lifeguard (Dadgar et al., 2017).
 //!
 //! Membership is eventually consistent: during a partition, each side declares the other down. For
-//! a role that must be exclusive, use a [replicated log](crate::replicated_log).
+//! a role that must be exclusive, use an election or a lock (feature `cluster`).
 //!
 //! # Examples
 //!

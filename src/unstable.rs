@@ -6,10 +6,10 @@
 //! # Examples
 //!
 //! Import an `Ext` trait to call its methods. This one reads the counters of the gossip protocol
-//! (feature `protocols`):
+//! (feature `membership`):
 //!
 //! ```
-//! # #[cfg(feature = "protocols")] {
+//! # #[cfg(feature = "membership")] {
 //! use greenroom::membership::{Membership, NotAMember};
 //! use greenroom::unstable::membership::MembershipExt;
 //!
@@ -87,7 +87,7 @@ pub mod durable {
 }
 
 /// The state of the gossip protocol.
-#[cfg(feature = "protocols")]
+#[cfg(feature = "membership")]
 pub mod membership {
     #[doc(inline)]
     pub use greenroom_protocols::membership::{

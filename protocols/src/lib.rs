@@ -32,22 +32,30 @@
 // The code that `#[actor]` generates refers to `::greenroom`.
 extern crate greenroom_actor as greenroom;
 
+#[cfg(feature = "consensus")]
 mod actor_factory;
 #[cfg(feature = "cache")]
 pub mod cache;
+#[cfg(feature = "consensus")]
 mod compact_encoding;
 #[cfg(feature = "consistency")]
 pub mod consistency;
 #[cfg(feature = "crdt")]
 pub mod crdt;
+#[cfg(feature = "consensus")]
 mod descriptors;
+#[cfg(feature = "consensus")]
 mod error_chain;
+#[cfg(feature = "consensus")]
 mod event_publisher;
 #[doc(hidden)]
 pub mod host;
+#[cfg(feature = "consensus")]
 #[doc(hidden)]
 pub mod internal;
+#[cfg(feature = "consensus")]
 pub mod journal;
+#[cfg(feature = "consensus")]
 pub mod lock;
 pub mod membership;
 #[cfg(feature = "paxos")]
@@ -60,9 +68,13 @@ pub mod postgres;
 mod postgres_client;
 #[cfg(feature = "rate-limit")]
 pub mod rate_limit;
+#[cfg(feature = "consensus")]
 pub mod replicated_log;
+#[cfg(feature = "consensus")]
 pub mod sharding;
+#[cfg(feature = "consensus")]
 mod statistics;
+#[cfg(feature = "consensus")]
 pub mod two_phase;
 
 pub use greenroom_protocols_core::{ConfigError, Epoch, FenceError, FenceGuard, Fenced, Health};

@@ -23,6 +23,7 @@ pub(crate) const LAYERS: &[&str] = &[
     "dead_letters",
     "service_registry",
     "lost_work",
+    "poll_gate",
     "shutdown_hooks",
     "environment",
     "mailbox",

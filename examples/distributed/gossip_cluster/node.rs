@@ -35,11 +35,7 @@ pub async fn run(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let system = System::new(spec.name());
 
     // Disable the transport's own timeout, so that only gossip declares nodes down.
-    let node = spec
-        .node_builder()
-        .down_after(Duration::MAX)
-        .start(&system)
-        .await?;
+    let node = spec.node_builder().start(&system).await?;
     let membership = Membership::builder(&node)
         .advertise_address(spec.name())
         .seeds(spec.node_names().next())

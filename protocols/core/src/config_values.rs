@@ -1,14 +1,21 @@
 //! Lets the hosts of the protocols read settings, whose fields users must not see.
 
+#[cfg(feature = "consensus")]
 use std::time::Duration;
 
+#[cfg(feature = "consensus")]
 use greenroom_machine::NodeName;
 
+#[cfg(feature = "consensus")]
 use crate::cache::DistributedCacheConfig;
+#[cfg(feature = "consensus")]
 use crate::crdt::replicator::{ReplicatorConfig, ValueStorage};
 use crate::gossip::GossipConfig;
+#[cfg(feature = "consensus")]
 use crate::raft::RaftConfig;
+#[cfg(feature = "consensus")]
 use crate::sharding::ShardingConfig;
+#[cfg(feature = "consensus")]
 use crate::two_phase::TwoPhaseConfig;
 
 macro_rules! values {
@@ -30,6 +37,7 @@ macro_rules! values {
     };
 }
 
+#[cfg(feature = "consensus")]
 values!(DistributedCacheConfig => DistributedCacheValues {
     max_bytes: u64,
     max_value_bytes: usize,
@@ -37,6 +45,7 @@ values!(DistributedCacheConfig => DistributedCacheValues {
     retained_invalidations: usize,
 });
 
+#[cfg(feature = "consensus")]
 values!(ReplicatorConfig => ReplicatorValues {
     storage: ValueStorage,
     initial_nodes: Vec<NodeName>,
@@ -48,6 +57,7 @@ values!(GossipConfig => GossipValues {
     max_members: usize,
 });
 
+#[cfg(feature = "consensus")]
 values!(RaftConfig => RaftValues {
     heartbeat_interval: Duration,
     election_timeout_min: Duration,
@@ -56,6 +66,7 @@ values!(RaftConfig => RaftValues {
     max_size_per_msg: usize,
 });
 
+#[cfg(feature = "consensus")]
 values!(ShardingConfig => ShardingValues {
     shard_count: u32,
     lease_duration: Duration,
@@ -65,9 +76,11 @@ values!(ShardingConfig => ShardingValues {
     max_clock_offset: Duration,
 });
 
+#[cfg(feature = "consensus")]
 values!(TwoPhaseConfig => TwoPhaseValues {
     resend_interval: Duration,
     prepare_timeout: Duration,
     max_in_flight: usize,
+    request_retention: Duration,
     first_epoch: u64,
 });

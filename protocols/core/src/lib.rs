@@ -28,26 +28,36 @@
 
 #![forbid(unsafe_code)]
 
+#[cfg(feature = "consensus")]
 mod backoff;
+#[cfg(feature = "consensus")]
 pub mod cache;
 mod clocks;
 mod config_error;
 mod config_values;
+#[cfg(feature = "consensus")]
 pub mod crdt;
 mod epoch;
 mod fence;
 pub mod gossip;
 mod health;
+#[cfg(feature = "consensus")]
 pub mod paxos;
+#[cfg(feature = "consensus")]
 pub mod pbft;
 mod quorum;
+#[cfg(feature = "consensus")]
 pub mod raft;
+#[cfg(feature = "consensus")]
 pub mod rate_limit;
+#[cfg(feature = "consensus")]
 pub mod saga;
+#[cfg(feature = "consensus")]
 pub mod sharding;
 pub mod split_brain;
 #[cfg(test)]
 mod test_support;
+#[cfg(feature = "consensus")]
 pub mod two_phase;
 
 pub use clocks::{Causality, ClockSkewError, HybridClock, HybridTime, LamportClock, VectorClock};

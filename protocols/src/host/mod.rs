@@ -4,10 +4,13 @@
 //! The module is public for `greenroom-cluster` only.
 
 mod driver;
+#[cfg(feature = "consensus")]
 pub(crate) mod retry;
 
 pub use driver::{Driver, DriverMsg, Host, QueryFn};
 pub use greenroom_protocols_core::HealthTracker;
+#[cfg(feature = "consensus")]
 pub use retry::Retry;
 
+#[cfg(feature = "consensus")]
 pub use crate::descriptors::are_descriptors_exhausted;

@@ -10,12 +10,16 @@ use greenroom::supervision::RestartType;
 use greenroom::{ShutdownPhase, SpawnError, System, TopicError};
 use greenroom_machine::Machine;
 use greenroom_protocols_core::ConfigError;
-use greenroom_protocols_core::gossip::{Gossip, GossipConfig, Input, Metadata};
+use greenroom_protocols_core::gossip::{
+    Gossip, GossipConfig, Input, MAX_PENDING_BROADCASTS, Metadata,
+};
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use thiserror::Error;
+use tokio::sync::{Notify, Semaphore};
 
-use super::gossip_io::GossipHost;
+use super::event_relay::Audience;
+use super::gossip_io::{GossipHost, Shared};
 use super::{Member, Membership};
 use crate::host::Driver;
 
@@ -23,8 +27,8 @@ use crate::host::Driver;
 /// message body within the frame limit of a control connection.
 const MAX_PIGGYBACK_BYTES: usize = 12 << 10;
 
-/// How long system shutdown waits for the leave announcement to complete.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long system shutdown waits for the last broadcasts and the leave announcement.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A builder for [`Membership`]. Created by [`Membership::builder`].
 #[derive(Debug)]
@@ -131,7 +135,8 @@ impl MembershipBuilder {
                 metadata: self.metadata,
             };
 
-            let rng = ChaCha8Rng::seed_from_u64(node.generation().nonce());
+            // A node that joins again must not repeat its sequence numbers.
+            let rng = ChaCha8Rng::seed_from_u64(node.generation().nonce() ^ system.random());
 
             let wanted = self.config.values();
             let config = self
@@ -141,14 +146,16 @@ impl MembershipBuilder {
             let mut gossip = Gossip::new(local_member, config, rng)?;
             gossip.handle(Duration::ZERO, Input::Join(self.seeds));
 
-            let events = system.topic(&name)?;
-            let changed = Arc::default();
+            let shared = Arc::new(Shared {
+                audience: Arc::new(Audience::new(system.topic(&name)?)),
+                changed: Notify::new(),
+                broadcast_permits: Arc::new(Semaphore::new(MAX_PENDING_BROADCASTS)),
+            });
 
             let host_node = node.clone();
-            let topic = events.clone();
-            let notify = Arc::clone(&changed);
+            let host_shared = Arc::clone(&shared);
             let factory = move || {
-                let host = GossipHost::new(&host_node, &address, &topic, &notify);
+                let host = GossipHost::new(&host_node, &address, &host_shared);
                 Driver::new(gossip.clone(), host)
             };
             let driver = system
@@ -158,11 +165,12 @@ impl MembershipBuilder {
                 .await?;
 
             let membership = Membership {
+                #[cfg(feature = "consensus")]
                 system: system.clone(),
+                #[cfg(feature = "consensus")]
                 node,
                 driver,
-                events,
-                changed,
+                shared,
             };
 
             let handle = membership.clone();

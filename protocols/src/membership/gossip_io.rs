@@ -1,30 +1,37 @@
 //! [`GossipHost`]: the I/O side of the gossip state machine.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use greenroom::Topic;
 use greenroom::prelude::*;
 use greenroom::remote::{ConnectError, Node};
 use greenroom::supervision::RestartType;
-use greenroom_protocols_core::gossip::{Gossip, Input, MemberId, MemberState, Message, Output};
+use greenroom::{Reply, TrySendError};
+use greenroom_machine::NodeName;
+use greenroom_protocols_core::gossip::{
+    BroadcastPayload, Gossip, Input, MemberId, MemberState, Message, Output,
+};
 use greenroom_resilience::logging;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
+use super::event_relay::{Audience, EventRelay, is_broadcast};
 use super::peer_sender::{
     GossipPacket, PUBLISHED_NAME, PeerSender, PeerSenderMsg, SendQueue, published_name_at,
 };
 use super::{Member, MembershipEvent};
-use crate::event_publisher::EventPublisher;
 use crate::host::{Driver, DriverMsg, Host};
 
 /// The number of packets queued per peer. On overflow the oldest is dropped, because newer packets
 /// carry more recent state.
 const SEND_QUEUE_CAPACITY: usize = 8;
+
+/// The number of events that may wait for room at the [`EventRelay`]. Further changes of members
+/// are dropped. Broadcasts are not, because their senders wait.
+const MAX_BACKLOG: usize = 4 * Node::MAX_PEERS;
 
 /// How long a node that has left may finish in-flight work before it is marked down.
 const LEAVE_GRACE_PERIOD: Duration = Duration::from_secs(10);
@@ -36,37 +43,54 @@ const LAST_SEND_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct GossipHost {
     node: Node,
     address: String,
-    topic: Topic<MembershipEvent>,
-    changed: Arc<Notify>,
+    shared: Arc<Shared>,
     /// The number of members after the last step.
     member_count: usize,
-    publisher: Option<ActorRef<MembershipEvent>>,
+    /// The peers whose failure the node leaves to this host.
+    monitored: BTreeSet<NodeName>,
+    relay: Option<ActorRef<Vec<MembershipEvent>>>,
+    /// The events that the relay has not been given yet.
+    backlog: Vec<MembershipEvent>,
+    /// The permits of the pending broadcasts, oldest first.
+    permits: VecDeque<OwnedSemaphorePermit>,
+    abandoned_broadcasts: u64,
     senders: BTreeMap<String, (ActorRef<PeerSenderMsg>, SendQueue)>,
     /// The number of [`PeerSender`] actors spawned so far, used to give each a unique name.
     senders_spawned: u64,
 }
 
-/// The result of checking whether another member with this node's name and a later generation
-/// (start of the node) is still running.
-pub(super) struct NameConflictProbe {
-    member: Arc<Member>,
-    is_running: bool,
+/// What a [`GossipHost`] shares with the handles of its membership.
+pub(super) struct Shared {
+    pub(super) audience: Arc<Audience>,
+    /// Notified when the members may have changed, and when the driver has stopped.
+    pub(super) changed: Notify,
+    /// One permit for each broadcast that may be pending. Closed when the node begins to leave.
+    pub(super) broadcast_permits: Arc<Semaphore>,
+}
+
+pub(super) enum HostMsg {
+    Broadcast(BroadcastPayload, OwnedSemaphorePermit, Reply<()>),
+    Leave,
+    /// The result of checking whether another member with this node's name and a later generation
+    /// (start of the node) is still running.
+    NameConflictProbe {
+        member: Arc<Member>,
+        is_running: bool,
+    },
 }
 
 impl GossipHost {
-    pub(super) fn new(
-        node: &Node,
-        address: &str,
-        topic: &Topic<MembershipEvent>,
-        changed: &Arc<Notify>,
-    ) -> Self {
+    pub(super) fn new(node: &Node, address: &str, shared: &Arc<Shared>) -> Self {
         Self {
             node: node.clone(),
             address: address.to_owned(),
-            topic: topic.clone(),
-            changed: Arc::clone(changed),
+            shared: Arc::clone(shared),
             member_count: 0,
-            publisher: None,
+            monitored: BTreeSet::new(),
+            relay: None,
+            backlog: Vec::new(),
+            permits: VecDeque::new(),
+            abandoned_broadcasts: 0,
             senders: BTreeMap::new(),
             senders_spawned: 0,
         }
@@ -170,7 +194,7 @@ impl GossipHost {
         let probe = async move { node.connect_to(node.name(), &address).await };
         ctx.pipe_until_stop(probe, move |result| {
             let is_running = matches!(result, Ok(Err(ConnectError::Duplicate { .. })));
-            DriverMsg::Host(NameConflictProbe { member, is_running })
+            DriverMsg::Host(HostMsg::NameConflictProbe { member, is_running })
         })?;
 
         Ok(())
@@ -195,51 +219,93 @@ impl GossipHost {
         }
     }
 
-    fn handle_event(&self, event: MembershipEvent, ctx: &mut Context<Driver<Self>>) -> ActorResult {
+    fn stop_monitoring(&mut self, name: &NodeName) {
+        self.monitored.remove(name);
+        self.node.remove_member(name);
+    }
+
+    fn handle_event(
+        &mut self,
+        event: MembershipEvent,
+        ctx: &mut Context<Driver<Self>>,
+    ) -> ActorResult {
         self.log_event(&event);
         match &event {
+            MembershipEvent::Joined(member) => {
+                self.monitored.insert(member.id.name.clone());
+                self.node.add_member(&member.id.name, &member.address);
+            }
             MembershipEvent::Down(members) => {
                 for MemberId { name, generation } in members.iter().map(|member| &member.id) {
                     self.node.mark_down(name.as_str(), *generation);
+                    self.stop_monitoring(name);
                 }
             }
-            MembershipEvent::Left(member) => self.schedule_mark_down(member.id.clone(), ctx)?,
+            MembershipEvent::Left(member) => {
+                self.schedule_mark_down(member.id.clone(), ctx)?;
+                self.stop_monitoring(&member.id.name);
+            }
             MembershipEvent::NameConflict(member) => {
                 return self.probe_name_conflict(Arc::clone(member), ctx);
             }
             MembershipEvent::LeaveCompleted => {
+                if self.abandoned_broadcasts > 0 {
+                    logging::warn!(
+                        count = self.abandoned_broadcasts,
+                        "left the cluster before every member had acknowledged the last broadcasts"
+                    );
+                }
+
                 self.limit_last_sends(&ctx.system());
-                ctx.drain();
+                self.end(ctx);
             }
             _ => {}
         }
 
-        self.changed.notify_waiters();
-        if let Some(publisher) = &self.publisher {
-            // If about a thousand events are already queued, this one becomes a dead letter.
-            let _ = publisher.try_tell(event);
+        if is_broadcast(&event) {
+            self.backlog.push(event);
+            return Ok(());
+        }
+
+        self.shared.changed.notify_waiters();
+        if self.backlog.len() < MAX_BACKLOG {
+            self.backlog.push(event);
         }
 
         Ok(())
+    }
+
+    fn end(&self, ctx: &mut Context<Driver<Self>>) {
+        self.shared.audience.stop_waiting();
+        ctx.drain();
     }
 }
 
 impl Drop for GossipHost {
     fn drop(&mut self) {
-        self.changed.notify_waiters();
+        for name in &self.monitored {
+            self.node.remove_member(name);
+        }
+
+        self.shared.broadcast_permits.close();
+        self.shared.changed.notify_waiters();
     }
 }
 
 impl Host for GossipHost {
     type Machine = Gossip<String>;
-    type Message = NameConflictProbe;
+    type Message = HostMsg;
 
     async fn started(&mut self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
         ctx.system().tolerate_loss::<PeerSenderMsg>();
 
-        let topic = self.topic.clone();
-        let publisher = ctx.spawn("event-publisher", move || EventPublisher(topic.clone()));
-        self.publisher = Some(publisher.await?);
+        let audience = Arc::clone(&self.shared.audience);
+        let handled = ctx.adapt(|count| DriverMsg::Input(Input::BroadcastsHandled(count)))?;
+        let relay = ctx.spawn("event-relay", move || EventRelay {
+            audience: Arc::clone(&audience),
+            handled: handled.clone(),
+        });
+        self.relay = Some(relay.restart(RestartType::Temporary).await?);
 
         let inbox: ActorRef<GossipPacket> = ctx.adapt(|packet: GossipPacket| {
             let GossipPacket { from, message } = packet;
@@ -254,19 +320,33 @@ impl Host for GossipHost {
         self.node.publish_control(PUBLISHED_NAME, &inbox);
 
         // Leave after a fatal error: the other nodes keep using a node as long as it is a member.
-        ctx.pipe_until_stop(ctx.system().failed(), |_| DriverMsg::Input(Input::Leave))?;
+        ctx.pipe_until_stop(ctx.system().failed(), |_| DriverMsg::Host(HostMsg::Leave))?;
         Ok(())
     }
 
     async fn handle_message(
         &mut self,
-        NameConflictProbe { member, is_running }: NameConflictProbe,
+        message: HostMsg,
         _: &Gossip<String>,
         ctx: &mut Context<Driver<Self>>,
     ) -> Result<Option<Input<String>>, Failure> {
-        if !is_running {
-            return Ok(Some(Input::Reclaim(member.id.generation)));
-        }
+        let member = match message {
+            // Without a reply, the caller learns that this node is leaving.
+            HostMsg::Broadcast(..) if self.shared.broadcast_permits.is_closed() => return Ok(None),
+            HostMsg::Broadcast(payload, permit, accepted) => {
+                self.permits.push_back(permit);
+                accepted.send(());
+                return Ok(Some(Input::Broadcast(payload)));
+            }
+            HostMsg::Leave => {
+                self.shared.broadcast_permits.close();
+                return Ok(Some(Input::Leave));
+            }
+            HostMsg::NameConflictProbe { member, is_running } if is_running => member,
+            HostMsg::NameConflictProbe { member, .. } => {
+                return Ok(Some(Input::Reclaim(member.id.generation)));
+            }
+        };
 
         let failure = Failure::message(format!(
             "duplicate node name {}: the process at {} has replaced this one at {}; give each \
@@ -274,22 +354,35 @@ impl Host for GossipHost {
             member.id.name, member.address, self.address
         ));
 
-        if let Some(publisher) = &self.publisher {
-            let _ = publisher.try_tell(MembershipEvent::NameConflict(member));
-        }
-
+        self.backlog.push(MembershipEvent::NameConflict(member));
         ctx.system().fail(failure);
-        ctx.drain();
+        self.end(ctx);
         Ok(None)
     }
 
-    /// Notifies the waiters as soon as the number of members changes, because the event for a
-    /// member that is down can follow two probe intervals later.
     fn before_outputs(&mut self, gossip: &Gossip<String>) {
+        // The event for a member that is down can follow two probe intervals later.
         let count = gossip.members().count();
         if count != self.member_count {
             self.member_count = count;
-            self.changed.notify_waiters();
+            self.shared.changed.notify_waiters();
+        }
+
+        let settled = self
+            .permits
+            .len()
+            .saturating_sub(gossip.pending_broadcasts());
+        self.permits.drain(..settled);
+        self.abandoned_broadcasts = gossip.stats().abandoned_broadcasts;
+    }
+
+    fn after_outputs(&mut self) {
+        if let Some(relay) = self.relay.as_ref().filter(|_| !self.backlog.is_empty())
+            && let Err(TrySendError::Full(events)) =
+                relay.try_tell(std::mem::take(&mut self.backlog))
+        {
+            // The next step tries again, at the latest that of the next probe.
+            self.backlog = events;
         }
     }
 

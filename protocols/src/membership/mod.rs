@@ -4,7 +4,9 @@
 //! guide is `docs/protocols/membership.md` in the repository.
 
 mod builder;
+mod event_relay;
 mod gossip_io;
+#[cfg(feature = "consensus")]
 #[cfg_attr(
     not(all(feature = "cache", feature = "crdt")),
     allow(dead_code, reason = "each optional protocol uses only a part of it")
@@ -17,12 +19,13 @@ mod split_brain;
 mod golden_tests;
 
 use std::fmt;
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, stream};
 use greenroom::remote::Node;
-use greenroom::{ActorRef, System, Topic};
+use greenroom::{ActorRef, Topic};
 use greenroom_machine::NodeName;
 pub use greenroom_protocols_core::gossip::{
     BroadcastPayload, BroadcastTooLarge, GossipConfig, GossipStats, Member, MemberId, MemberState,
@@ -33,7 +36,7 @@ use greenroom_protocols_core::gossip::{Gossip, Input};
 pub use greenroom_protocols_core::split_brain::{
     SplitBrainDecision, SplitBrainStrategy, SplitBrainStrategyExt,
 };
-#[doc(inline)]
+#[cfg(feature = "consensus")]
 #[cfg_attr(
     not(feature = "crdt"),
     allow(unused_imports, reason = "only optional protocols use these")
@@ -41,10 +44,9 @@ pub use greenroom_protocols_core::split_brain::{
 pub(crate) use peer_group::{MemberChange, PeerGroup, member_names};
 
 use thiserror::Error;
-use tokio::sync::Notify;
 
 pub use builder::{MembershipBuilder, MembershipError};
-use gossip_io::GossipHost;
+use gossip_io::{GossipHost, HostMsg, Shared};
 
 use crate::host::DriverMsg;
 
@@ -59,10 +61,8 @@ pub struct NotAMember;
 /// [leaves](Self::leave) or its system shuts down.
 ///
 /// When gossip declares a member down, the remoting layer marks it down too: references to its
-/// actors terminate, and their watchers are notified. Set
-/// [`down_after`](greenroom::remote::NodeBuilder::down_after) to `Duration::MAX`, or the remoting
-/// layer also marks peers down by its own timeout. The guide `docs/protocols/membership.md` has an
-/// example.
+/// actors terminate, and their watchers are notified. The guide `docs/protocols/membership.md` has
+/// an example.
 ///
 /// If two nodes have the same name, the second one is rejected and fails, and no event is reported.
 /// If it joined while the first was unreachable, the first fails instead, after
@@ -74,12 +74,12 @@ pub struct NotAMember;
 #[derive(Clone)]
 #[doc(alias = "Cluster", alias = "SWIM")]
 pub struct Membership {
-    pub(crate) system: System,
+    #[cfg(feature = "consensus")]
+    pub(crate) system: greenroom::System,
+    #[cfg(feature = "consensus")]
     pub(crate) node: Node,
     driver: ActorRef<DriverMsg<GossipHost>>,
-    events: Topic<MembershipEvent>,
-    /// Notified when the members may have changed, and when the driver has stopped.
-    pub(crate) changed: Arc<Notify>,
+    shared: Arc<Shared>,
 }
 
 impl Membership {
@@ -134,7 +134,7 @@ impl Membership {
     ) -> Result<Vec<Arc<Member>>, NotAMember> {
         loop {
             // Created before the query, so that no change is missed.
-            let changed = self.changed.notified();
+            let changed = self.shared.changed.notified();
             let members = self.members().await?;
             if previous.as_ref() != Some(&members) {
                 return Ok(members);
@@ -160,11 +160,46 @@ impl Membership {
     }
 
     /// Returns the topic of membership events. A subscriber receives the events that occur after it
-    /// subscribes. If a slow subscriber causes a backlog of about a thousand events, all
-    /// subscribers miss the further ones. To know the members, use [`watch`](Self::watch).
+    /// subscribes. If a slow one causes a backlog of several thousand events, all receivers miss
+    /// the further changes of members. To know the members, use [`watch`](Self::watch).
     #[must_use]
     pub fn events(&self) -> Topic<MembershipEvent> {
-        self.events.clone()
+        self.shared.audience.topic.clone()
+    }
+
+    /// Returns a stream of the [events](Self::events) that occur from now on. It ends when this
+    /// node has left.
+    ///
+    /// Once 1,024 events wait in it, it holds up the other receivers and the members that
+    /// broadcast. Drop a stream that you no longer read.
+    pub fn event_stream(&self) -> impl Stream<Item = MembershipEvent> + Send + Unpin + use<> {
+        self.shared.audience.stream(|_| true)
+    }
+
+    /// Returns a stream of the other members' [broadcasts](Self::broadcast) from now on, each with
+    /// its sender. It waits for its reader and ends as an [`event_stream`](Self::event_stream)
+    /// does.
+    ///
+    /// ```
+    /// use futures::StreamExt;
+    ///
+    /// async fn listen(membership: greenroom::membership::Membership) {
+    ///     let mut broadcasts = membership.broadcasts();
+    ///     while let Some((sender, payload)) = broadcasts.next().await {
+    ///         println!("{sender} has sent {} bytes", payload.len());
+    ///     }
+    /// }
+    /// ```
+    pub fn broadcasts(
+        &self,
+    ) -> impl Stream<Item = (MemberId, BroadcastPayload)> + Send + Unpin + use<> {
+        let events = self.shared.audience.stream(event_relay::is_broadcast);
+        events.filter_map(|event| {
+            ready(match event {
+                MembershipEvent::BroadcastReceived(sender, payload) => Some((sender, payload)),
+                _ => None,
+            })
+        })
     }
 
     /// Replaces the [seed addresses](MembershipBuilder::seeds), for example with the latest answer
@@ -197,24 +232,32 @@ impl Membership {
         self.send_input(Input::SetMetadata(metadata)).await
     }
 
-    /// Gossips `payload` to all other members. Each receives it once, as
-    /// [`MembershipEvent::BroadcastReceived`]. It spreads as fast as a
-    /// membership update, unless broadcasts exceed the piggyback capacity of gossip messages.
+    /// Sends `payload` to all other members, as [`MembershipEvent::BroadcastReceived`]. Each
+    /// receives it once, and after this node's earlier broadcasts, unless one of the two stops or
+    /// declares the other down first.
+    ///
+    /// It returns when the payload is queued. While 1,024 broadcasts are not yet acknowledged by
+    /// all members, it waits: for a slow receiver, or until a dead member is declared down.
     ///
     /// # Errors
     ///
-    /// Returns [`NotAMember`] if this node has left.
+    /// Returns [`NotAMember`] if this node has left, or is leaving.
     ///
     /// # Cancel safety
     ///
     /// If cancelled, the payload may or may not be broadcast.
     pub async fn broadcast(&self, payload: BroadcastPayload) -> Result<(), NotAMember> {
-        self.send_input(Input::Broadcast(payload)).await
+        let permits = Arc::clone(&self.shared.broadcast_permits);
+        let permit = permits.acquire_owned().await.map_err(|_| NotAMember)?;
+
+        let request = |accepted| DriverMsg::Host(HostMsg::Broadcast(payload, permit, accepted));
+        let accepted = self.driver.ask(request).timeout(Duration::MAX).await;
+        accepted.map_err(|_| NotAMember)
     }
 
-    /// Leaves the cluster gracefully. The other members report this node as left instead of down,
-    /// and have 10 s to finish their work with its actors. The node can join again later. System
-    /// shutdown calls this automatically.
+    /// Leaves the cluster gracefully, after waiting up to 5 s for its broadcasts to arrive. The
+    /// other members report this node as left instead of down, and have 10 s to finish their work
+    /// with its actors. The node can join again later. System shutdown calls this automatically.
     ///
     /// # Errors
     ///
@@ -224,7 +267,8 @@ impl Membership {
     ///
     /// If cancelled, the node still leaves.
     pub async fn leave(&self) -> Result<(), NotAMember> {
-        self.send_input(Input::Leave).await?;
+        let leave = self.driver.tell(DriverMsg::Host(HostMsg::Leave));
+        leave.await.map_err(|_| NotAMember)?;
         self.driver.terminated().await;
         Ok(())
     }

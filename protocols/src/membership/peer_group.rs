@@ -102,7 +102,7 @@ impl<M: RemoteMessage> PeerGroup<M> {
         let membership = &self.0.membership;
         let members = loop {
             // A subscriber of the events could lag and miss a change.
-            let changed = membership.changed.notified();
+            let changed = membership.shared.changed.notified();
             let members = membership.members().await?;
             if members != *known {
                 break members;

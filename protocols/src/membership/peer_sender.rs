@@ -20,7 +20,7 @@ pub(super) fn published_name_at(address: &str) -> String {
     format!("{PUBLISHED_NAME}/{address}")
 }
 
-/// A [`PeerSender`] stops after this long without a packet to send.
+/// A [`PeerSender`] without a working connection stops after this long without a packet to send.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The remote message that carries one gossip message.
@@ -64,6 +64,11 @@ impl PeerSender {
         }
     }
 
+    fn connected_inbox(&self) -> Option<&ActorRef<GossipPacket>> {
+        let (peer, inbox) = self.cached_peer.as_ref()?;
+        (peer.state() == PeerState::Connected && !inbox.is_stopped()).then_some(inbox)
+    }
+
     /// Sends `packet` to each node reachable at the destination address, until it finds the member
     /// that advertises that address. Returns that member's connection and gossip inbox.
     async fn discover(&self, packet: GossipPacket) -> Option<(Peer, ActorRef<GossipPacket>)> {
@@ -104,19 +109,24 @@ impl PeerSender {
             return Ok(());
         };
 
-        match &self.cached_peer {
-            Some((peer, inbox)) if peer.state() == PeerState::Connected && !inbox.is_stopped() => {
-                // Gossip tolerates lost messages.
-                let _ = inbox.try_tell(packet);
-            }
-            _ => self.cached_peer = self.discover(packet).await,
+        match self.connected_inbox() {
+            // Gossip tolerates lost messages.
+            Some(inbox) => drop(inbox.try_tell(packet)),
+            None => self.cached_peer = self.discover(packet).await,
         }
 
         Ok(())
     }
 
     #[message]
-    fn idle_timeout(&mut self, ctx: &mut Context<Self>) {
-        ctx.drain();
+    fn idle_timeout(&mut self, ctx: &mut Context<Self>) -> ActorResult {
+        // Releasing the inbox would reopen a connection that was closed for being idle.
+        if self.connected_inbox().is_some() {
+            ctx.set_timer("idle", IDLE_TIMEOUT, PeerSenderMsg::IdleTimeout)?;
+        } else {
+            ctx.drain();
+        }
+
+        Ok(())
     }
 }

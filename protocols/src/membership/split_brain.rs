@@ -20,14 +20,15 @@ impl Membership {
     /// only one side may do.
     ///
     /// A decision is made once members have been lost and no member has joined, gone or been
-    /// suspected for `stable_after`. Before that, a side does not know who belongs to it. 30 s is
-    /// enough for 10 nodes with a probe interval of 1 s. All nodes must use the same `strategy` and
+    /// suspected for `stable_after`. Before that, a side does not know who belongs to it. 10 s is
+    /// enough with a probe interval of 1 s. All nodes must use the same `strategy` and
     /// `stable_after`. If the membership never stabilizes, no decision is made.
     ///
-    /// Both sides keep running until the decision, so the surviving side must wait longer than
-    /// `stable_after` before it takes over the work of lost members. No strategy is safe in every
-    /// case: see [`split_brain`](greenroom_protocols_core::split_brain). Use a
-    /// [replicated log](crate::replicated_log) for work that must never run twice.
+    /// With the default settings, a clean partition and no paused process, this returns at most
+    /// `stable_after` plus 17 s after the partition began with up to 10 nodes, and plus 27 s with
+    /// up to 100. Both sides keep running until then, so the surviving side must wait that long
+    /// before it takes over the work of a member that is down. No strategy is safe in every case:
+    /// see [`SplitBrainStrategy`]. Use an election or a lock for work that must never run twice.
     ///
     /// ```no_run
     /// use std::time::Duration;
@@ -58,11 +59,17 @@ impl Membership {
         stable_after: Duration,
     ) -> Result<(), NotAMember> {
         let mut members = BTreeSet::new();
+        let mut has_been_stable = false;
         let mut reachable = BTreeSet::new();
         let mut stable_since = Instant::now();
 
         loop {
             let (current, all_alive) = self.reachable_members().await?;
+            if !has_been_stable {
+                // A partition soon after the start must find the members that this node has seen.
+                members.extend(current.iter().cloned());
+            }
+
             if current != reachable || !all_alive {
                 reachable = current;
                 stable_since = Instant::now();
@@ -77,6 +84,7 @@ impl Membership {
                 }
 
                 members.clone_from(&reachable);
+                has_been_stable = true;
             }
 
             sleep(POLL_INTERVAL).await;

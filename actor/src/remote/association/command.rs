@@ -9,7 +9,7 @@ use greenroom_machine::NodeGeneration;
 
 use super::imports::Import;
 use crate::remote::connection::Connection;
-use crate::remote::session::Hello;
+use crate::remote::session::{FailureDetector, Hello};
 use crate::remote::wire::Packet;
 
 /// A function that opens a connection to the peer.
@@ -26,6 +26,7 @@ pub(in crate::remote) enum LinkCommand {
     SendDeferred(Packet),
     /// Sets the function with which the link opens connections from now on.
     SetDialer(Dialer),
+    SetDetector(FailureDetector),
     /// The local node has opened a connection.
     Dialed(Box<Connection>),
     /// The peer has opened a connection and sent this `Hello`.

@@ -298,6 +298,9 @@ impl Link {
                 self.dialer = Some(dialer);
                 self.session.handle(now, Input::EnableDialing);
             }
+            Some(LinkCommand::SetDetector(detector)) => {
+                self.session.handle(now, Input::SetDetector(detector));
+            }
             // Another connection was established in the meantime and may be in use already.
             Some(LinkCommand::Dialed(_)) if self.connection.is_some() => {}
             Some(LinkCommand::Dialed(connection)) => {

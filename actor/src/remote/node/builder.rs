@@ -188,11 +188,12 @@ impl NodeBuilder {
     /// its actors become dead. Until then, messages to it are buffered.
     ///
     /// Default: 10 s, which outlasts the restart of a network switch; users would notice a longer
-    /// wait.
+    /// wait. By default, it does not apply to the members of this node's cluster, which are lost
+    /// when the membership declares them down.
     ///
-    /// With `Duration::MAX`, a peer is lost only through [`Node::mark_down`], typically called by
-    /// cluster membership. If two nodes both use this setting and know each other's address, they
-    /// close their connections after a minute without messages and reopen them on demand.
+    /// With `Duration::MAX`, a peer is lost only through [`Node::mark_down`]. If two nodes have no
+    /// timeout for each other and know each other's address, they close their connections after a
+    /// minute without messages and reopen them on demand.
     pub fn down_after(mut self, timeout: Duration) -> Self {
         self.config = self.config.with_down_after(timeout);
         self

@@ -420,6 +420,14 @@ impl FailureCause {
 }
 
 impl DialTarget {
+    /// Returns the target of an address that has not been resolved yet.
+    pub(super) fn unresolved(address: &str) -> Self {
+        Self {
+            address: address.to_owned(),
+            endpoint: address.to_owned(),
+        }
+    }
+
     fn unreachable(&self, error: io::Error) -> ConnectError {
         ConnectError::Unreachable {
             address: self.to_string(),

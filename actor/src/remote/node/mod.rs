@@ -10,6 +10,7 @@ mod hosts;
 mod indirect_ref;
 mod kept_addresses;
 mod listener;
+mod members;
 #[cfg(feature = "testkit")]
 mod message_types;
 mod peer;
@@ -303,6 +304,7 @@ impl Shared {
         }
 
         let has_capacity = peers.make_room_for(name);
+        let member_address = peers.members.get(name).cloned();
         let peer = match peers.active().entry(name.clone()) {
             Entry::Occupied(entry) => {
                 let make_dialer = |channel| target.map(|target| self.dialer(target, name, channel));
@@ -337,6 +339,10 @@ impl Shared {
             *link_handle.association.dialed_address.lock() = Some(target.address.clone());
         }
         let _ = link_handle.association.send_command(connection);
+
+        if let Some(address) = member_address {
+            self.treat_as_member(peer, &address);
+        }
 
         Ok(peer.clone())
     }

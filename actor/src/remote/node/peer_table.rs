@@ -16,6 +16,8 @@ use crate::remote::link::peer_state::PeerState;
 #[derive(Default)]
 pub(super) struct PeerTable {
     by_name: BTreeMap<NodeName, Peer>,
+    /// The addresses of the nodes whose failure the cluster's membership detects.
+    pub(super) members: BTreeMap<NodeName, String>,
     /// Messages from departed peers that still wait for mailbox capacity.
     draining: BTreeMap<(NodeName, Channel), DrainingQueues>,
     /// The handle that aborts the accept loop.
@@ -29,6 +31,12 @@ impl PeerTable {
         self.by_name
             .retain(|_, peer| !peer.main.association.is_closed());
         &mut self.by_name
+    }
+
+    /// Returns the peer `name`, unless its main link has ended.
+    pub(super) fn get(&self, name: &NodeName) -> Option<&Peer> {
+        let peer = self.by_name.get(name)?;
+        (!peer.main.association.is_closed()).then_some(peer)
     }
 
     /// Returns `true` if the peer `name` is known or can be added. If the table is full, evicts a

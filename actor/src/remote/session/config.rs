@@ -17,12 +17,11 @@ pub(in crate::remote) struct SessionConfig {
     pub(super) heartbeat_timeout: Duration,
     /// The peer is considered lost after being disconnected for this long.
     pub(super) down_after: Duration,
+    /// The same for a peer whose failure the cluster's membership detects.
+    pub(super) member_down_after: Duration,
     /// The session is closed if a peer that was marked down has not reconnected after this long.
     /// A replaced node never returns, and would otherwise be dialed for as long as this one runs.
     pub(super) forget_after: Option<Duration>,
-    /// The connection is closed after this long without packets, if the peer agrees, and is
-    /// reopened on demand.
-    pub(super) idle_timeout: Option<Duration>,
     /// The longest time for which an acknowledgment is delayed.
     pub(super) ack_delay: Duration,
     /// The number of received packets that are acknowledged without further delay. Large packets
@@ -42,6 +41,22 @@ pub(in crate::remote) struct SessionConfig {
 /// The minimum number of heartbeat intervals that must fit in the heartbeat timeout.
 const MIN_HEARTBEATS_PER_TIMEOUT: u32 = 2;
 
+/// The upper limit of `down_after`, which can be added to an instant without overflow.
+const MAX_DOWN_AFTER: Duration = Duration::from_hours(24 * 365 * 100);
+
+/// The time without packets after which a connection is closed. It is longer than the interval at
+/// which a member probes each of its neighbors.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// What notices that a peer has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::remote) enum FailureDetector {
+    /// The session, by the time that it has been without a connection.
+    Session,
+    /// The membership of a cluster, which marks the peer down.
+    Membership,
+}
+
 impl Default for SessionConfig {
     fn default() -> Self {
         let secs = Duration::from_secs;
@@ -50,8 +65,8 @@ impl Default for SessionConfig {
             heartbeat_interval: secs(3),
             heartbeat_timeout: secs(8),
             down_after: secs(10),
+            member_down_after: MAX_DOWN_AFTER,
             forget_after: Some(secs(600)),
-            idle_timeout: None,
             ack_delay: Duration::from_millis(20),
             max_pending_acks: 256,
             leave_timeout: secs(5),
@@ -64,24 +79,28 @@ impl Default for SessionConfig {
 }
 
 impl SessionConfig {
-    /// Sets `down_after`, how long a peer may be disconnected before it is considered lost. If it
-    /// is effectively infinite, connections play no part in failure detection, so idle ones are
-    /// closed.
+    /// Sets `down_after`, how long a peer may be disconnected before it is considered lost, whether
+    /// or not it is a member.
     pub(in crate::remote) fn with_down_after(self, down_after: Duration) -> Self {
-        /// The time without packets after which a connection is closed. It is longer than the
-        /// interval at which members of a small cluster exchange messages.
-        const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-
-        /// The upper limit of `down_after`, which can be added to an instant without overflow.
-        const MAX_DOWN_AFTER: Duration = Duration::from_hours(24 * 365 * 100);
-
         let down_after = down_after.min(MAX_DOWN_AFTER);
-        let idle_timeout = (down_after == MAX_DOWN_AFTER).then_some(IDLE_TIMEOUT);
         Self {
             down_after,
-            idle_timeout,
+            member_down_after: down_after,
             ..self
         }
+    }
+
+    pub(super) const fn down_after(&self, detector: FailureDetector) -> Duration {
+        match detector {
+            FailureDetector::Session => self.down_after,
+            FailureDetector::Membership => self.member_down_after,
+        }
+    }
+
+    /// Returns the time without packets after which the connection is closed, if the peer agrees,
+    /// and is reopened on demand. One that has a part in failure detection stays open.
+    pub(super) fn idle_timeout(&self, detector: FailureDetector) -> Option<Duration> {
+        (self.down_after(detector) == MAX_DOWN_AFTER).then_some(IDLE_TIMEOUT)
     }
 
     /// Returns the settings of the control connection. Its heartbeats are frequent enough to carry

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use greenroom_machine::{NodeGeneration, NodeName};
 
+use super::config::FailureDetector;
 use super::frame::{Frame, HandshakeRefusal};
 
 /// The identity of the peer for the duration of one association.
@@ -24,6 +25,8 @@ pub(in crate::remote) enum Input<P> {
     ExpectConnection,
     /// The session may open connections from now on.
     EnableDialing,
+    /// The peer has become a member of the cluster, or is one no more.
+    SetDetector(FailureDetector),
     /// A connection has been opened, by either side.
     Connected,
     /// The connection has closed and all its frames have been handled, or a dial has failed.

@@ -11,7 +11,7 @@ mod frame;
 mod state_machine;
 
 use ack::AckTracker;
-pub(super) use config::SessionConfig;
+pub(super) use config::{FailureDetector, SessionConfig};
 use event::PeerInfo;
 pub(super) use event::{DeliveryOutcome, Event, Input, Output};
 pub(super) use frame::{

@@ -19,8 +19,8 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::Rng;
 
 use super::{
-    AckTracker, DeliveryOutcome, Event, Frame, HandshakeRefusal, Hello, Input, NodeIdentity,
-    Output, PeerInfo, Resume, SessionConfig, SessionPacket,
+    AckTracker, DeliveryOutcome, Event, FailureDetector, Frame, HandshakeRefusal, Hello, Input,
+    NodeIdentity, Output, PeerInfo, Resume, SessionConfig, SessionPacket,
 };
 
 /// The number of unacknowledged bytes at which the receiver acknowledges without delay. The peer
@@ -46,6 +46,7 @@ pub(in crate::remote) struct Session<P> {
     identity: NodeIdentity,
     /// Whether this side opens connections. If not, it waits for the peer to connect.
     can_dial: bool,
+    detector: FailureDetector,
     rng: ChaCha8Rng,
     phase: Phase,
     association_id: u64,
@@ -113,6 +114,7 @@ impl<P: SessionPacket> Session<P> {
             config,
             identity,
             can_dial,
+            detector: FailureDetector::Session,
             phase: Phase::Disconnected,
             association_id: rng.next_u64(),
             rng,
@@ -390,11 +392,27 @@ impl<P: SessionPacket> Session<P> {
         }
 
         if self.peer.is_some() && self.timers.get(&Timer::PeerLost).is_none() {
-            self.timers
-                .set(Timer::PeerLost, now + self.config.down_after);
+            self.start_down_timer(now);
         }
 
         self.schedule_reconnect(now);
+    }
+
+    fn start_down_timer(&mut self, now: Duration) {
+        let down_after = self.config.down_after(self.detector);
+        self.timers.set(Timer::PeerLost, now + down_after);
+    }
+
+    fn set_detector(&mut self, now: Duration, detector: FailureDetector) {
+        let previous = std::mem::replace(&mut self.detector, detector);
+        let has_changed = self.config.down_after(previous) != self.config.down_after(detector);
+        let is_connecting = matches!(self.phase, Phase::Disconnected | Phase::Handshaking);
+
+        if has_changed && is_connecting && self.peer.is_some() {
+            // Only an open connection shows a failure to the session.
+            self.wake_from_idle(now);
+            self.start_down_timer(now);
+        }
     }
 
     fn schedule_reconnect(&mut self, now: Duration) {
@@ -497,6 +515,7 @@ impl<P: SessionPacket> Machine for Session<P> {
                     self.timers.set(Timer::Dial, now);
                 }
             }
+            Input::SetDetector(detector) => self.set_detector(now, detector),
             Input::Connected if self.phase == Phase::Closed => {
                 self.outputs.push_back(Output::Close);
             }
@@ -665,7 +684,10 @@ impl<P: SessionPacket> Session<P> {
         self.can_dial
             && !self.is_leaving
             && self.acks.is_all_acked()
-            && self.config.idle_timeout.is_some_and(has_elapsed)
+            && self
+                .config
+                .idle_timeout(self.detector)
+                .is_some_and(has_elapsed)
     }
 
     /// Returns `true` if this node offers and performs the close of an idle connection, which the

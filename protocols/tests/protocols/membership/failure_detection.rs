@@ -146,8 +146,16 @@ fn partitioned_cluster_splits_and_merges_after_healing() {
             members.wait_for_convergence(&majority, secs(60)).await;
             assert_node_lost(&other_side).await;
 
+            sleep(secs(3)).await;
+            let ann = members.get("ann");
+            let neighbor = ann.lookup_greeter("bea").await;
+            ann.take_events();
+
             cluster.heal_all();
-            members.wait_for_convergence(&NODES, secs(120)).await;
+            members.wait_for_convergence(&NODES, secs(10)).await;
+            assert_eq!(down_names(&ann.take_events()), [""; 0]);
+            neighbor.greet().await.expect("bea was never lost");
+
             let after = members.view("eve").await;
             let unchanged: Vec<_> = before.intersection(&after).map(|(name, _)| name).collect();
             assert_eq!(unchanged, majority);

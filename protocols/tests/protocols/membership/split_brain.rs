@@ -69,6 +69,28 @@ fn minority_loses_split_brain_and_majority_survives() {
 }
 
 #[test]
+fn losers_stop_within_the_stated_time_even_right_after_their_start() {
+    for_seeds(effort::seeds(0..6), |seed| {
+        run_cluster(seed, async |cluster| {
+            let members = TestMembers::start(cluster).await;
+            let (minority, majority) = NODES.split_at(1 + seed as usize % 2);
+            let strategy = SplitBrainStrategy::keep_majority();
+            let stable_after = secs(10);
+
+            let losses = join_all(minority.iter().map(async |name| {
+                let membership = members.get(name).membership;
+                let loss = membership.wait_for_split_brain_loss(&strategy, stable_after);
+                timeout(stable_after + secs(17), loss).await
+            }));
+            let split = async { partition(cluster, minority, majority) };
+
+            let (losses, ()) = join(losses, split).await;
+            assert!(losses.iter().all(|loss| loss == &Ok(Ok(()))), "{losses:?}");
+        });
+    });
+}
+
+#[test]
 fn successive_failures_within_stable_after_count_together() {
     run_cluster(1, async |cluster| {
         let members = TestMembers::start(cluster).await;

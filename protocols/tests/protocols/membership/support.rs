@@ -68,7 +68,7 @@ impl TestMembers {
     async fn add(&self, cluster: &TestCluster, name: &'static str) {
         let members = self.clone();
         let start = async move |system: System, node: NodeBuilder| {
-            let node = node.down_after(Duration::MAX).start(&system).await;
+            let node = node.start(&system).await;
             let node = node.expect("the node starts");
             let greeter = system.spawn("greeter", Greeter::default).await;
             node.publish("greeter", &greeter.expect("the actor starts"));
@@ -101,12 +101,12 @@ impl TestMembers {
         self.0.borrow()[name].clone()
     }
 
-    /// Returns the name and generation nonce of each member that the node `name` sees.
+    /// Returns the name and generation number of each member that the node `name` sees.
     pub(crate) async fn view(&self, name: &str) -> BTreeSet<(String, u64)> {
         let members = self.get(name).membership.members().await;
         let members = members.expect("the node is a member");
         let ids = members.iter().map(|member| &member.id);
-        ids.map(|id| (id.name.to_string(), id.generation.nonce()))
+        ids.map(|id| (id.name.to_string(), id.generation.number()))
             .collect()
     }
 
