@@ -10,7 +10,7 @@ use greenroom_protocols_core::{Epoch, Fenced};
 use greenroom_resilience::deadline::{self, Deadline};
 use greenroom_resilience::logging;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::error::LockError;
 use super::shutdown::{LocalLocks, RELEASE_TIMEOUT, Stage, Usage, UsageGuard};
@@ -23,14 +23,9 @@ const MIN_TTL: Duration = Duration::from_millis(100);
 /// The longest TTL, which is how long a crashed holder can block a lock.
 const MAX_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The shortest interval at which the next waiter in line polls, unless its TTL is very short.
-const MIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
-
-/// The TTL above which waiters do not poll less often, so that a short wait stays short.
-const MAX_POLLING_TTL: Duration = Duration::from_secs(10);
-
-/// The time by which a waiter's poll can be late before it loses its reservation.
-const CLAIM_MARGIN: Duration = Duration::from_millis(100);
+/// The time for which a lock stays reserved for a waiter, besides two of its round trips. It covers
+/// the news of the reservation, and is lost whenever a waiter's node has crashed.
+const CLAIM_MARGIN: Duration = Duration::from_millis(500);
 
 /// A time-limited lease on a lock. While it is valid, no other node can acquire the lock. Cheap to
 /// clone.
@@ -104,6 +99,7 @@ impl HeldLock {
                 return Err(LockError::InvalidTtl(ttl));
             }
 
+            let started_at = Instant::now();
             let claim = Claim {
                 ticket: take_ticket(log).await?,
                 log: log.clone(),
@@ -113,7 +109,7 @@ impl HeldLock {
                 unreleased: Some(LocalLocks::of(log).track(Usage::Ticket)),
             };
 
-            match claim.acquire(if_held).await? {
+            match claim.acquire(if_held, started_at.elapsed()).await? {
                 Some(lease) => Ok(Some(Self { claim, lease })),
                 None => {
                     // Otherwise the lock could be reserved for a caller that has left.
@@ -197,34 +193,31 @@ struct Claim {
 }
 
 impl Claim {
-    async fn acquire(&self, if_held: IfHeld) -> Result<Option<LockLease>, LockError> {
+    /// `round_trip` is how long the ticket has taken.
+    async fn acquire(
+        &self,
+        if_held: IfHeld,
+        round_trip: Duration,
+    ) -> Result<Option<LockLease>, LockError> {
         let ttl = self.ttl;
-        let leases = &LocalLocks::of(&self.log).leases;
-        let mut next_since = Instant::now();
-        let mut round_trip = Duration::ZERO;
+        let local = LocalLocks::of(&self.log);
+        let leases = &local.room.leases;
+        let node = (local.node).get_or_init(|| format!("{:x}", self.log.system().random()));
+
+        // A round trip can include an outage. If this waiter then crashes, it must not block the
+        // lock for longer than a dead holder does.
+        let waiter = Waiter {
+            ticket: self.ticket,
+            claim_within: (CLAIM_MARGIN + round_trip * 2).min(ttl),
+        };
+
         let mut was_late = false;
-
-        // The spread keeps waiters that arrived together from polling together.
-        let base = ttl.min(MAX_POLLING_TTL);
-        let poll_interval = base / 40 + base / 680 * (self.ticket % 17) as u32;
-
         loop {
             let sent_at = Instant::now();
-
-            // The lock is idle until the next in line polls, so that one polls more often at first.
-            let delay_if_next = (next_since.elapsed() / 4)
-                .max(MIN_POLL_INTERVAL)
-                .min(poll_interval);
-            let waiter = Waiter {
-                ticket: self.ticket,
-                // A round trip can include an outage. If this waiter then crashes, it must not
-                // block the lock for longer than a dead holder does.
-                claim_within: (delay_if_next + round_trip * 2 + CLAIM_MARGIN).min(ttl),
-            };
-
             let expired = leases.expired(&self.name);
-            let acquire = LockCommand::Acquire(self.name.clone(), ttl, expired, waiter);
-            let holder = match propose(&self.log, &acquire).await? {
+            let enqueue =
+                LockCommand::Enqueue(self.name.clone(), ttl, expired, waiter, node.clone());
+            let holder = match propose(&self.log, &enqueue).await? {
                 // After an election, too little of the lease may be left to renew it in time.
                 Ok(_) if !was_late && sent_at.elapsed() > ttl / 3 => {
                     was_late = true;
@@ -237,24 +230,17 @@ impl Claim {
                 Err(holder) => holder.expect("a free lock is granted"),
             };
 
-            round_trip = sent_at.elapsed();
             leases.observe(&self.name, holder);
             if if_held == IfHeld::GiveUp {
                 return Ok(None);
             }
 
-            let is_next = holder.next == Some(waiter);
-            let delay = if is_next {
-                delay_if_next
-            } else {
-                poll_interval
-            };
-            sleep(Deadline::current().map_or(delay, |deadline| deadline.remaining().min(delay)))
-                .await;
-
-            if !is_next {
-                next_since = Instant::now();
-            }
+            // At the deadline, the next proposal fails.
+            let turn = local
+                .room
+                .wait(&self.log, &self.name, self.ticket, holder.epoch);
+            let patience = Deadline::current().map_or(Duration::MAX, Deadline::remaining);
+            let _ = timeout(patience, turn).await;
         }
     }
 

@@ -37,6 +37,12 @@ impl SeenLeases {
             table.sweep_at = table.by_name.len() * 2;
         }
 
+        // The response to a proposal can be ahead of the local replica.
+        let seen = table.by_name.get(name);
+        if seen.is_some_and(|seen| holder.is_older_than(&seen.holder)) {
+            return;
+        }
+
         let earlier = table
             .by_name
             .get(name)
@@ -56,6 +62,13 @@ impl SeenLeases {
     /// Returns the holder of the lock `name`, as last seen.
     pub(super) fn holder(&self, name: &str) -> Option<Holder> {
         Some(self.0.lock().by_name.get(name)?.holder)
+    }
+
+    /// Returns when the lease of the lock `name`, as last seen, expires.
+    pub(super) fn expires_at(&self, name: &str) -> Option<Instant> {
+        let table = self.0.lock();
+        let seen = table.by_name.get(name)?;
+        Some(seen.first_seen + seen.holder.ttl)
     }
 
     /// Returns the holder of the lock `name` if its lease, as last seen, has expired.

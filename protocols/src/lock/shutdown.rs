@@ -1,6 +1,6 @@
 //! [`LocalLocks`]: this node's callers of a lock table, and how a shutdown ends them.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use super::seen_leases::SeenLeases;
 use super::table::Locks;
+use super::waiting_room::WaitingRoom;
 use crate::replicated_log::ReplicatedLog;
 
 /// How long a stopping node waits for the release of a lock, which outlasts an election. Without a
@@ -21,7 +21,9 @@ pub(super) const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// What the callers of one lock table on this node share.
 #[derive(Default)]
 pub(super) struct LocalLocks {
-    pub(super) leases: SeenLeases,
+    pub(super) room: Arc<WaitingRoom>,
+    /// What stands for this node in the queues: its name if others wake it, and otherwise a number.
+    pub(super) node: OnceLock<String>,
     state: Mutex<State>,
     changed: Notify,
 }

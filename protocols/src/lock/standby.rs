@@ -24,7 +24,7 @@ pub(crate) async fn acquire_unless_in_use(
             return Ok(Some(held));
         }
 
-        if let Some(holder) = LocalLocks::of(log).leases.holder(name)
+        if let Some(holder) = LocalLocks::of(log).room.leases.holder(name)
             && !first_seen.get_or_insert(holder).is_same_lease(&holder)
         {
             return Ok(None);
@@ -57,7 +57,7 @@ async fn seems_free(log: &ReplicatedLog<Locks>, name: &str) -> bool {
     match log.read_local(move |locks| locks.holder(&owned_name)).await {
         Ok(None) => true,
         Ok(Some(holder)) => {
-            let leases = &LocalLocks::of(log).leases;
+            let leases = &LocalLocks::of(log).room.leases;
             leases.observe(name, holder);
             leases.expired(name).is_some()
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::seat::Seat;
 use crate::replicated_log::StateMachine;
 
 /// The lock table: a [`StateMachine`] that records the holder of each lock.
@@ -15,23 +16,64 @@ pub struct Locks {
     /// epochs increasing without storing released locks.
     last_epoch: u64,
     last_ticket: u64,
+    /// The waiters of each lock by their tickets. One stays until it has released the lock.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    queues: BTreeMap<String, BTreeMap<u64, Place>>,
+    /// Where each singleton runs.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    seats: BTreeMap<String, Seat>,
+}
+
+/// A waiter in the queue of a lock.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct Place {
+    claim_within: Duration,
+    node: String,
+}
+
+/// What a node needs to know of a lock that its callers wait for.
+pub(super) struct LockView {
+    pub(super) holder: Option<Holder>,
+    /// An epoch that is higher than that of each holder that this lock has had before.
+    pub(super) epoch: u64,
+    /// Whether the node's first waiter still has its place.
+    pub(super) is_queued: bool,
+}
+
+/// A lock that waits for its next holder to claim it.
+pub(super) struct Reservation {
+    pub(super) epoch: u64,
+    pub(super) node: String,
 }
 
 /// The current holder of a lock. Its lease changes with every acquisition and renewal, so a waiter
 /// that sees the same lease for a whole TTL knows that it has expired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holder {
-    epoch: u64,
+    pub(super) epoch: u64,
     renewals: u64,
     /// How long other nodes must wait after the acquisition or a renewal before taking the lock.
     pub(super) ttl: Duration,
     /// The ticket of the caller that holds the lock, or for which it is reserved.
-    ticket: u64,
-    /// The oldest waiter that has polled since the last release.
-    pub(super) next: Option<Waiter>,
+    pub(super) ticket: u64,
+    /// The oldest waiter of [`LockCommand::Acquire`] since the last release.
+    next: Option<Waiter>,
 }
 
+/// The response of [`Locks`].
+type Response = Result<u64, Option<Holder>>;
+
 impl Holder {
+    const fn claim(&mut self, ttl: Duration) -> u64 {
+        self.renewals += 1;
+        self.ttl = ttl;
+        self.epoch
+    }
+
+    pub(super) fn is_older_than(&self, other: &Self) -> bool {
+        (self.epoch, self.renewals) < (other.epoch, other.renewals)
+    }
+
     pub(super) const fn is_same_lease(&self, other: &Self) -> bool {
         self.epoch == other.epoch && self.renewals == other.renewals
     }
@@ -62,6 +104,12 @@ pub enum LockCommand {
     Release(String, u64),
     /// Releases the lock if it still has the given holder, whose lease has expired.
     Expire(String, Holder),
+    /// Like `Acquire`, but the waiter, which is on the given node, keeps a place in the queue.
+    #[doc(hidden)]
+    Enqueue(String, Duration, Option<Holder>, Waiter, String),
+    /// Stores the seat of the named singleton, if it is the next version. Returns its token.
+    #[doc(hidden)]
+    Seat(String, Seat),
 }
 
 impl Locks {
@@ -73,10 +121,86 @@ impl Locks {
         self.holders.clone()
     }
 
+    pub(super) fn seat(&self, singleton: &str) -> Option<Seat> {
+        self.seats.get(singleton).cloned()
+    }
+
+    pub(super) fn view(&self, name: &str, first_ticket: u64) -> LockView {
+        let holder = self.holder(name);
+        let queue = self.queues.get(name);
+        LockView {
+            holder,
+            epoch: holder.map_or(self.last_epoch + 1, |holder| holder.epoch),
+            is_queued: queue.is_some_and(|queue| queue.contains_key(&first_ticket)),
+        }
+    }
+
+    pub(super) fn reservations(&self) -> Vec<Reservation> {
+        let reservation = |(name, queue): (&String, &BTreeMap<u64, Place>)| {
+            let holder = self.holder(name).filter(|holder| holder.renewals == 0)?;
+            Some(Reservation {
+                epoch: holder.epoch,
+                node: queue.get(&holder.ticket)?.node.clone(),
+            })
+        };
+        self.queues.iter().filter_map(reservation).collect()
+    }
+
+    fn enqueue(&mut self, name: String, ttl: Duration, waiter: Waiter, node: String) -> Response {
+        match self.holders.get_mut(&name) {
+            None => Ok(self.grant(name, waiter.ticket, ttl, None)),
+            // The waiter claims its reservation, or did not get the earlier response.
+            Some(holder) if holder.ticket == waiter.ticket => Ok(holder.claim(ttl)),
+            Some(holder) => {
+                let claim_within = waiter.claim_within;
+                let queue = self.queues.entry(name).or_default();
+                queue.insert(waiter.ticket, Place { claim_within, node });
+                Err(Some(*holder))
+            }
+        }
+    }
+
+    fn leave_queue(&mut self, name: &str, ticket: u64) -> Option<Place> {
+        let queue = self.queues.get_mut(name)?;
+        let place = queue.remove(&ticket);
+        if queue.is_empty() {
+            self.queues.remove(name);
+        }
+
+        place
+    }
+
+    /// Releases the lock `name` if it still has the `expired` lease, whose node then counts as
+    /// dead.
+    fn expire(&mut self, name: String, expired: Holder) -> Response {
+        let holder = self.holder(&name).ok_or(None)?;
+        if !holder.is_same_lease(&expired) {
+            return Err(Some(holder));
+        }
+
+        if let Some(dead) = self.leave_queue(&name, holder.ticket)
+            && let Some(queue) = self.queues.get_mut(&name)
+        {
+            queue.retain(|_, place| place.node != dead.node);
+            if queue.is_empty() {
+                self.queues.remove(&name);
+            }
+        }
+
+        Ok(self.release(name, holder))
+    }
+
     /// Takes the lock `name` from `holder`, and reserves it for the next waiter. Returns the epoch
     /// that has ended.
     fn release(&mut self, name: String, holder: Holder) -> u64 {
-        match holder.next {
+        let first = self.queues.get(&name).and_then(BTreeMap::first_key_value);
+        let first = first.map(|(ticket, place)| Waiter {
+            ticket: *ticket,
+            claim_within: place.claim_within,
+        });
+
+        let waiters = first.into_iter().chain(holder.next);
+        match waiters.min_by_key(|waiter| waiter.ticket) {
             Some(next) => {
                 self.grant(name, next.ticket, next.claim_within, None);
             }
@@ -124,11 +248,7 @@ impl StateMachine for Locks {
             LockCommand::Acquire(name, ttl, expired, waiter) => match self.holders.get_mut(&name) {
                 None => Ok(self.grant(name, waiter.ticket, ttl, None)),
                 // The waiter claims its reservation, or did not get the earlier response.
-                Some(holder) if holder.ticket == waiter.ticket => {
-                    holder.renewals += 1;
-                    holder.ttl = ttl;
-                    Ok(holder.epoch)
-                }
+                Some(holder) if holder.ticket == waiter.ticket => Ok(holder.claim(ttl)),
                 Some(holder) if expired.is_some_and(|expired| expired.is_same_lease(holder)) => {
                     let next = holder.next.filter(|next| next.ticket != waiter.ticket);
                     Ok(self.grant(name, waiter.ticket, ttl, next))
@@ -148,6 +268,7 @@ impl StateMachine for Locks {
                 holder => Err(holder.copied()),
             },
             LockCommand::Release(name, ticket) => {
+                self.leave_queue(&name, ticket);
                 let holder = self.holders.get_mut(&name).ok_or(None)?;
                 if holder.ticket != ticket {
                     holder.next.take_if(|next| next.ticket == ticket);
@@ -157,10 +278,25 @@ impl StateMachine for Locks {
                 let holder = *holder;
                 Ok(self.release(name, holder))
             }
-            LockCommand::Expire(name, expired) => match self.holder(&name) {
-                Some(holder) if holder.is_same_lease(&expired) => Ok(self.release(name, holder)),
-                holder => Err(holder),
-            },
+            LockCommand::Expire(name, expired) => self.expire(name, expired),
+            LockCommand::Enqueue(name, ttl, expired, waiter, node) => {
+                let response = self.enqueue(name.clone(), ttl, waiter, node.clone());
+                // With its place taken, the waiter gets the lock only if it is the first.
+                match expired.filter(|_| response.is_err()) {
+                    Some(expired) if self.expire(name.clone(), expired).is_ok() => {
+                        self.enqueue(name, ttl, waiter, node)
+                    }
+                    _ => response,
+                }
+            }
+            LockCommand::Seat(singleton, seat) => {
+                let stored = self.seats.entry(singleton).or_default();
+                if seat.version == stored.version + 1 {
+                    stored.clone_from(&seat);
+                }
+
+                (*stored == seat).then_some(seat.token).ok_or(None)
+            }
         }
     }
 }
@@ -239,6 +375,41 @@ mod tests {
         assert_eq!(locks.apply(acquire(3, None)), Ok(2));
         assert_eq!(locks.apply(release(3)), Ok(2));
         assert!(locks.holders.is_empty());
+    }
+
+    #[test]
+    fn queue_is_served_in_order_and_loses_a_dead_node_at_once() {
+        let enqueue = |ticket, node: &str, expired| {
+            let waiter = Waiter {
+                ticket,
+                claim_within: TTL,
+            };
+            LockCommand::Enqueue("report".to_owned(), TTL, expired, waiter, node.to_owned())
+        };
+        let holder = |locks: &Locks| locks.holder("report").map(|holder| holder.ticket);
+
+        let mut locks = Locks::default();
+        assert!(locks.apply(enqueue(1, "ann", None)).is_ok());
+        for (ticket, node) in [(5, "ann"), (2, "bea"), (4, "cal"), (3, "bea")] {
+            assert!(locks.apply(enqueue(ticket, node, None)).is_err());
+        }
+
+        let release = |ticket| LockCommand::Release("report".to_owned(), ticket);
+        assert!(locks.apply(release(1)).is_ok());
+        assert_eq!(holder(&locks), Some(2));
+
+        // The waiter that notices the expiry does not overtake the one before it.
+        let expired = locks.holder("report");
+        assert!(locks.apply(enqueue(5, "ann", expired)).is_err());
+        assert_eq!(holder(&locks), Some(4));
+
+        // A waiter that was taken for dead returns to its place.
+        assert!(locks.apply(enqueue(3, "bea", None)).is_err());
+        for (released, next) in [(4, Some(3)), (3, Some(5)), (5, None)] {
+            assert!(locks.apply(release(released)).is_ok());
+            assert_eq!(holder(&locks), next);
+        }
+        assert!(locks.queues.is_empty());
     }
 
     #[test]
