@@ -14,14 +14,10 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [list]
-  # For `kubernetes.lease`. RBAC cannot limit `create` to a name.
+  # For `kubernetes.lease`, and the Lease of each singleton.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
-    verbs: [create]
-  - apiGroups: [coordination.k8s.io]
-    resources: [leases]
-    resourceNames: [shop]
-    verbs: [get, update]
+    verbs: [create, get, update]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -21,6 +21,8 @@ mod inspect;
 mod keyed;
 mod lost_work;
 mod mailbox;
+#[doc(hidden)]
+pub mod poll_gate;
 mod pool;
 mod process;
 pub mod reexports;

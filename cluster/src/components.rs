@@ -310,19 +310,21 @@ impl Cluster {
         self.start_component("choreography", name, start).await
     }
 
-    /// Runs the actor that `factory` creates on the [leader](crate::Election), and returns a
-    /// reference that follows it from node to node. Call it on every node.
+    /// Runs the actor that `factory` creates on one of the nodes that call this, and returns a
+    /// reference that follows it from node to node. The [leader](crate::Election) is preferred.
     ///
     /// See `docs/cluster/election.md`.
     ///
     /// While no instance runs, as during a failover, a send waits for up to its timeout. An ask
-    /// then fails with [`Unreachable`](greenroom::AskError::Unreachable). In the release that adds
-    /// the singleton, it runs once the leader has been upgraded.
+    /// then fails with [`Unreachable`](greenroom::AskError::Unreachable).
     ///
-    /// An instance that fails or stops itself is restarted with a backoff from 20 ms to 5 s, for as
-    /// long as it takes, and keeps its mailbox. When its node shuts down, it handles its queued
-    /// messages before it moves, and can call the singletons that were started before it. When its
-    /// node loses the leadership in any other way, it is killed. Protect its external effects with
+    /// An instance that fails or stops itself is restarted with a backoff from 20 ms to 5 s, and
+    /// keeps its mailbox. If its starts fail for 10 s, another node gets its turn. When its node
+    /// shuts down, it handles its queued messages before it moves, and can call the singletons that
+    /// were started before it.
+    ///
+    /// While its lease is expired, it is not polled, nor are its children and tasks. It is killed
+    /// if that lasts for 10 s, or another node takes over. Protect its external effects with
     /// [`Leadership::fence`], because a paused node may not yet know that it was replaced.
     ///
     /// ```no_run
@@ -360,7 +362,7 @@ impl Cluster {
         factory: impl Fn(Leadership) -> A + Send + Sync + 'static,
     ) -> Result<ActorRef<A::Msg>, ClusterError> {
         let start = async {
-            let election = self.backend().election().await?;
+            let election = self.backend().singleton_election(name).await?;
             #[cfg(feature = "testkit")]
             let factory = monitor::singleton(self.0.config.monitor.clone(), name, factory);
             #[cfg(feature = "testkit")]

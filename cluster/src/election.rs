@@ -9,8 +9,8 @@ use crate::error::ClusterError;
 /// clone.
 ///
 /// A cluster has at most one leader at a time, which also runs the
-/// [singletons](Cluster::singleton). Each new leader has a higher fencing token. The same code runs
-/// on embedded Raft, on etcd and on a Kubernetes Lease.
+/// [singletons](Cluster::singleton) if it can. Each new leader has a higher fencing token. The same
+/// code runs on embedded Raft, on etcd and on a Kubernetes Lease.
 ///
 /// # Examples
 ///
@@ -75,9 +75,13 @@ impl Election {
     }
 
     /// Runs `task` each time this node becomes the leader, and cancels it when the node loses
-    /// leadership. A task that returns does not run again within that leadership.
+    /// leadership. A task that returns does not run again within that leadership, unless its
+    /// [`Leadership`] has told it that the lease had expired.
     ///
-    /// This returns only when the node stops, so it is usually spawned.
+    /// While the lease is expired, the task is not polled. It continues if the lease is renewed
+    /// within 10 s, and is otherwise cancelled.
+    ///
+    /// This returns only when the node stops or [resigns](Self::resign), so it is usually spawned.
     ///
     /// A task that panics is logged, and runs again after a backoff from 20 ms to 5 s. In a
     /// shutdown, it [learns](Leadership::stopping) of that and has the system's
@@ -91,6 +95,19 @@ impl Election {
     /// Cancelling this future cancels the running task. The node stays the leader.
     pub async fn while_leading(&self, task: impl AsyncFnOnce(Leadership) + Clone) {
         self.0.while_leading(task).await;
+    }
+
+    /// Stops this node's leader tasks and singletons gracefully, as a shutdown does, and hands the
+    /// leadership over. The node keeps running, but does no such work until it is restarted, and
+    /// leads only while no other node can.
+    ///
+    /// Do not wait for this inside a task or a singleton, because it waits for them.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, they may have stopped while the node still leads. Call it again.
+    pub async fn resign(&self) {
+        self.0.resign().await;
     }
 
     /// Returns the leader as last known to this node, which may be out of date, or `None` if it

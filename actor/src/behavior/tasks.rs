@@ -28,6 +28,7 @@ use crate::failure::Failure;
 use crate::id::ActorPath;
 use crate::lost_work::Loss;
 use crate::mailbox::{Attachment, Envelope, RefusalReason, StartDecision};
+use crate::poll_gate::gated;
 use crate::refs::{AnyActor, Ask, AskError, Deliver, Permit, Undelivered, current_actor};
 use crate::tree::message_spans::task_span;
 use crate::tree::{AnyCell, CellHeader};
@@ -66,6 +67,10 @@ impl Tasks {
         let header = cell.header();
         if header.traced {
             task = task.instrument(task_span(header)).boxed();
+        }
+
+        if let Some(gate) = header.gate() {
+            task = async move { gated(&*gate, task).await }.boxed();
         }
 
         if let Some(work) = header.start_background_work() {

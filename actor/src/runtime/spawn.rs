@@ -27,6 +27,7 @@ use crate::config_error::ConfigError;
 use crate::environment::Environment;
 use crate::failure::Failure;
 use crate::mailbox::{MailboxConfig, MailboxPolicy};
+use crate::poll_gate::{PollGate, gated_unless};
 use crate::refs::{ActorRef, AnyActor, current_actor};
 use crate::supervision::{Backoff, Intensity, RestartType, Strategy};
 use crate::tree::{
@@ -286,6 +287,20 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
         self
     }
 
+    /// Suspends the actor, its descendants and their tasks while `gate` is closed.
+    #[doc(hidden)]
+    pub fn gate(mut self, gate: Arc<dyn PollGate>) -> Self {
+        self.options.settings().gate = Some(gate);
+        self
+    }
+
+    /// Calls `observer`, which must not panic, after each start of the actor that has succeeded.
+    #[doc(hidden)]
+    pub fn on_started(mut self, observer: impl Fn() + Send + Sync + 'static) -> Self {
+        self.options.settings().on_started = Some(Box::new(observer));
+        self
+    }
+
     /// Lists this supervisor as Greenroom's own or the user's, as its children of type `B` are.
     pub(crate) fn on_behalf_of<B: Actor>(mut self) -> Self {
         self.options.spec.is_internal = is_internal(type_name::<B>());
@@ -426,12 +441,16 @@ impl SpawnOptions {
         hooks: Hooks,
         actor_type: &str,
     ) -> Self {
-        let spec = ChildSpec {
+        let mut spec = ChildSpec {
             traced: parent.header().environment.tracer.is_enabled(),
             is_internal: is_internal(actor_type),
             hooks,
             ..ChildSpec::default()
         };
+
+        if let Some(gate) = parent.header().gate() {
+            spec.settings.get_or_insert_default().gate = Some(gate);
+        }
 
         Self {
             parent,
@@ -493,6 +512,11 @@ impl SpawnOptions {
             .runtime()
             .ok_or(SpawnError::NoRuntime)?;
 
+        let task = match cell.header().gate() {
+            Some(gate) => gated_until_killed(gate, Arc::clone(&cell), task),
+            None => task,
+        };
+
         if self.placement == Placement::DedicatedThread {
             return run_on_thread(runtime, cell, task)
                 .map_err(|error| SpawnError::Thread(Arc::new(error)));
@@ -501,6 +525,24 @@ impl SpawnOptions {
         spawn_task(runtime, cell.header(), task);
         Ok(())
     }
+}
+
+/// Makes the `task` of an actor wait for `gate`, except to be killed.
+fn gated_until_killed(
+    gate: Arc<dyn PollGate>,
+    cell: Arc<dyn AnyCell>,
+    task: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, ()> {
+    // The count of its references tells whether a keyed actor is unused.
+    let cell = Arc::downgrade(&cell);
+    let is_killed = move |cx: &std::task::Context<'_>| {
+        cell.upgrade().is_none_or(|cell| {
+            cell.register_waker(cx);
+            cell.header().has_flag(flag::KILL)
+        })
+    };
+
+    Box::pin(async move { gated_unless(&*gate, task, is_killed).await })
 }
 
 fn spawn_task(runtime: &Handle, header: &CellHeader, task: BoxFuture<'static, ()>) {

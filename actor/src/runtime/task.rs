@@ -331,7 +331,7 @@ impl<'a> Lifecycle<'a> {
             notify_parent(header, ChildEventKind::Restarted);
         }
 
-        header.stats.set_state(ActorState::Running);
+        header.record_started();
         Ok(())
     }
 

@@ -24,6 +24,7 @@ use crate::environment::Environment;
 use crate::failure::{Failure, suppress_panic};
 use crate::id::{ActorId, ActorPath};
 use crate::lost_work::Loss;
+use crate::poll_gate::PollGate;
 use crate::refs::{StartClaims, WatcherId};
 use crate::signal::{StopReason, Terminated};
 use crate::supervision::{RestartSettings, RestartType};
@@ -129,6 +130,10 @@ pub(crate) struct ActorSettings {
     pub(crate) restarts: RestartSettings,
     /// Whether a failure that ends the actor is a fatal error of the system.
     pub(crate) is_essential: bool,
+    /// Suspends the actor and its tasks. Its children inherit it.
+    pub(crate) gate: Option<Arc<dyn PollGate>>,
+    /// Called after each start that has succeeded.
+    pub(crate) on_started: Option<Box<dyn Fn() + Send + Sync>>,
 }
 
 /// Senders read `traced` for each message, and the actor reads `flags` and writes `stats`. The
@@ -320,6 +325,20 @@ impl CellHeader {
     pub(crate) fn stop_grace(&self) -> Duration {
         let own = self.settings().and_then(|settings| settings.stop_grace);
         own.unwrap_or(self.environment.stop_grace)
+    }
+
+    pub(crate) fn gate(&self) -> Option<Arc<dyn PollGate>> {
+        self.settings()?.gate.clone()
+    }
+
+    pub(crate) fn record_started(&self) {
+        self.stats.set_state(ActorState::Running);
+        if let Some(on_started) = self
+            .settings()
+            .and_then(|settings| settings.on_started.as_ref())
+        {
+            on_started();
+        }
     }
 
     /// Returns the timer for the actor's limit on the time of a handler, if it has such a limit.

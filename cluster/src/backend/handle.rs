@@ -11,6 +11,7 @@ use greenroom_durable::store::PostgresEntityStore;
 use greenroom_durable::store::{EntityStore, ReplicatedEntityStore};
 use greenroom_protocols::Membership;
 use greenroom_protocols::journal::Journal;
+use greenroom_protocols::lock::singleton_election;
 #[cfg(feature = "rate-limit")]
 use greenroom_protocols::rate_limit::ConfirmLeader;
 use greenroom_protocols::replicated_log::{
@@ -41,6 +42,9 @@ pub(crate) struct Backend {
     services: SharedResult<Services>,
     /// The election on a Kubernetes Lease, if one is configured.
     lease: Option<LeaderElection>,
+    /// Starts the election of a singleton on a Lease of its own, in that case.
+    #[cfg(feature = "kubernetes")]
+    singleton_leases: Option<super::lease::Leases>,
     pub(super) location_check: OnceCell<Result<(), ClusterError>>,
 }
 
@@ -55,7 +59,7 @@ impl Backend {
 
         let local = providers.local.clone();
         #[cfg(feature = "kubernetes")]
-        let lease = super::lease::start(&local, &config.kubernetes)?;
+        let (lease, singleton_leases) = super::lease::start(&local, &config.kubernetes)?.unzip();
         #[cfg(not(feature = "kubernetes"))]
         let lease = None;
 
@@ -73,6 +77,8 @@ impl Backend {
             services: Services::spawn(&providers, config, membership),
             providers,
             lease,
+            #[cfg(feature = "kubernetes")]
+            singleton_leases,
             location_check: OnceCell::new(),
         });
         backend.add_local_checks();
@@ -200,13 +206,33 @@ impl Backend {
         })
     }
 
-    /// Returns the election of the cluster's leader, who runs the singletons.
+    /// Returns the election of the cluster's leader.
     pub(crate) fn election(&self) -> BoxFuture<'_, Result<LeaderElection, ClusterError>> {
         Box::pin(async move {
             match &self.lease {
                 Some(lease) => Ok(lease.clone()),
                 None => Ok(self.services().await?.locks.election()),
             }
+        })
+    }
+
+    /// Enters this node into the election of the node that runs the singleton `name`.
+    pub(crate) fn singleton_election<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<LeaderElection, ClusterError>> {
+        Box::pin(async move {
+            #[cfg(feature = "kubernetes")]
+            if let Some(leases) = &self.singleton_leases {
+                return Ok(leases.start_singleton(name));
+            }
+
+            let node = self.providers.local.node.name();
+            Ok(singleton_election(
+                &self.services().await?.locks,
+                node,
+                name,
+            ))
         })
     }
 

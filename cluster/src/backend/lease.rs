@@ -12,6 +12,8 @@
 //!
 //! A holder that is not well writes its health into the Lease. A candidate that it yields to
 //! answers there, and only then does the holder release it.
+//!
+//! Each singleton has a Lease of its own, for which only the nodes that have started it campaign.
 
 use std::future::ready;
 use std::pin::pin;
@@ -32,7 +34,6 @@ use k8s_openapi::jiff::Timestamp;
 use kube::api::PostParams;
 use kube::{Api, ResourceExt};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::config::KubernetesConfig;
@@ -86,11 +87,69 @@ struct Candidate {
     highest_token: u64,
 }
 
-/// Starts to campaign for the Lease, if one is configured.
+/// What the Leases of a node have in common.
+pub(super) struct Leases {
+    local: LocalNode,
+    api: Api<Lease>,
+    /// The name of the Lease of the cluster's leader, and this node's part in that election.
+    name: String,
+    lease: Arc<LeaderLease>,
+    duration: Duration,
+    scope: GroupId,
+    clock_origin: Instant,
+}
+
+impl Leases {
+    /// Starts to campaign for the Lease of the singleton `name`.
+    pub(super) fn start_singleton(&self, name: &str) -> LeaderElection {
+        // The name of a singleton need not be a valid part of an object's name.
+        let name = format!("{}-{:08x}", self.name, crc32c::crc32c(name.as_bytes()));
+        let status = self.campaign(name, self.lease.for_singleton());
+        LeaderElection::new(&self.local.system, status)
+    }
+
+    /// Campaigns for the Lease `name` until `lease` is closed.
+    fn campaign(&self, name: String, lease: Arc<LeaderLease>) -> Status {
+        let status = Status {
+            lease,
+            leader: Arc::default(),
+            problem: Arc::new(Mutex::new(Some("has not been read yet".to_owned()))),
+        };
+
+        // A singleton whose Lease this node may not use would otherwise silently run nowhere.
+        let problem = Arc::clone(&status.problem);
+        let path = format!("{}/{name}", self.api.namespace().unwrap_or_default());
+        self.local.registry.add_check(Arc::new(move || {
+            let problem = problem.lock().clone();
+            ready(problem.map(|problem| format!("the Lease {path} {problem}"))).boxed()
+        }));
+
+        let candidate = Candidate {
+            api: self.api.clone(),
+            name,
+            node: self.local.node.name().to_owned(),
+            duration: self.duration,
+            scope: self.scope,
+            clock_origin: self.clock_origin,
+            status: status.clone(),
+            registry: Arc::clone(&self.local.registry),
+            observed: None,
+            token: None,
+            highest_token: 0,
+        };
+
+        let campaign = candidate.run(self.local.system.clone());
+        let tasks = &self.local.tasks;
+        tasks.spawn_with_cleanup("lease", MAX_REQUEST_TIMEOUT * 3, campaign);
+        status
+    }
+}
+
+/// Starts to campaign for the Lease of the cluster's leader, if one is configured.
 pub(super) fn start(
     local: &LocalNode,
     config: &KubernetesConfig,
-) -> Result<Option<LeaderElection>, ClusterError> {
+) -> Result<Option<(LeaderElection, Leases)>, ClusterError> {
     let Some(name) = config.lease.clone() else {
         return Ok(None);
     };
@@ -98,33 +157,20 @@ pub(super) fn start(
     let client = config.client()?;
     let clock_origin = Instant::now();
     let path = format!("{}/{name}", client.default_namespace());
-
-    let status = Status {
-        lease: LeaderLease::new(clock_origin),
-        leader: Arc::default(),
-        problem: Arc::new(Mutex::new(Some("has not been read yet".to_owned()))),
-    };
-
-    let candidate = Candidate {
+    let leases = Leases {
+        local: local.clone(),
         api: Api::default_namespaced(client),
-        name,
-        node: local.node.name().to_owned(),
+        name: name.clone(),
+        lease: LeaderLease::new(clock_origin),
         duration: config.lease_duration,
         scope: GroupId(crc32c::crc32c(path.as_bytes()).into()),
         clock_origin,
-        status: status.clone(),
-        registry: Arc::clone(&local.registry),
-        observed: None,
-        token: None,
-        highest_token: 0,
     };
 
-    let resigned = Arc::new(Notify::new());
-    let lease = Arc::clone(&status.lease);
-    let campaign = candidate.run(local.system.clone(), Arc::clone(&resigned));
+    let lease = Arc::clone(&leases.lease);
     let resign = async move || {
         lease.stop_all_work().await;
-        resigned.notify_one();
+        lease.close();
     };
 
     // Each task and singleton has its own limit.
@@ -132,22 +178,13 @@ pub(super) fn start(
         .system
         .on_shutdown(ShutdownPhase::Announce, "leadership", Duration::MAX, resign);
 
-    local
-        .tasks
-        .spawn_with_cleanup("lease", MAX_REQUEST_TIMEOUT * 3, campaign);
-
-    let problem = Arc::clone(&status.problem);
-    local.registry.add_check(Arc::new(move || {
-        let problem = problem.lock().clone();
-        ready(problem.map(|problem| format!("the Lease {path} {problem}"))).boxed()
-    }));
-
-    Ok(Some(LeaderElection::new(&local.system, status)))
+    let status = leases.campaign(name, Arc::clone(&leases.lease));
+    Ok(Some((LeaderElection::new(&local.system, status), leases)))
 }
 
 impl Candidate {
-    /// Campaigns until the node has `resigned` or stopped, and then releases the Lease.
-    async fn run(mut self, system: System, resigned: Arc<Notify>) {
+    /// Campaigns until its lease is closed or the node has stopped, and then releases the Lease.
+    async fn run(mut self, system: System) {
         let request_timeout = MAX_REQUEST_TIMEOUT.min(self.duration / 2);
         let mut warnings = WarningLimiter::default();
         loop {
@@ -159,7 +196,7 @@ impl Candidate {
 
             let delay = pin!(sleep(self.duration / 8));
             let terminated = pin!(system.terminated());
-            let resigned = pin!(resigned.notified());
+            let resigned = pin!(self.status.lease.closed());
             if let Either::Left(_) = select(select(terminated, resigned), delay).await {
                 break;
             }
@@ -244,7 +281,8 @@ impl Candidate {
     }
 
     fn health(&self) -> Health {
-        self.registry.health.status().for_leadership()
+        let of_node = self.registry.health.status().for_leadership();
+        of_node.min(self.status.lease.health())
     }
 
     /// Releases the Lease with this node's health in it, so that only a healthier node takes it

@@ -15,6 +15,8 @@ use greenroom::Failure;
 use greenroom_durable::store::ReplicatedEntityStore;
 use greenroom_protocols::Membership;
 use greenroom_protocols::host::Retry;
+#[cfg(any(feature = "etcd", feature = "postgres"))]
+use greenroom_protocols::lock::announce_reservations;
 use greenroom_protocols::lock::{Locks, expire_leases, release_at_shutdown};
 use greenroom_protocols::replicated_log::{
     LogProxy, MemberKind, ProposeError, RaftStatus, ReplicatedLog, StateMachine,
@@ -82,6 +84,11 @@ impl Providers {
     ) -> Result<ReplicatedLog<A>, Failure> {
         let log = self.start_replica(id).await?;
         if let Some(locks) = as_lock_table(&log) {
+            #[cfg(any(feature = "etcd", feature = "postgres"))]
+            if let Logs::External(member) = &self.logs {
+                announce_reservations(locks, id.name(), member.membership()).await?;
+            }
+
             release_at_shutdown(locks).await?;
             let expiry = expire_leases(locks.clone());
             self.local.tasks.spawn("expiry of locks", expiry);

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use greenroom::System;
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::gossip::MemberId;
-use greenroom_protocols_core::raft::MemberKind;
+use greenroom_protocols_core::raft::{GroupId, MemberKind};
 use tokio::time::sleep;
 
 use super::any_state::{AnyRead, AnyValue};
@@ -44,7 +44,17 @@ pub(super) trait AnyBackend: Any + Debug + Send + Sync {
         Box::pin(sleep(POLL_INTERVAL))
     }
 
+    /// Like `changed`, for a caller that only waits for the local state to change.
+    fn applied(&self) -> BoxFuture<'static, ()> {
+        self.changed()
+    }
+
     fn lease(&self) -> &Arc<LeaderLease>;
+
+    /// Returns the scope of the fencing tokens of the leader in `term`, if it is known.
+    fn token_scope(&self, _term: u64) -> Option<GroupId> {
+        None
+    }
 
     fn system(&self) -> &System;
 

@@ -23,7 +23,8 @@ use super::any_backend::AnyBackend;
 use super::any_state::{AnyRead, AnyState, AnyValue, downcast, downcast_state};
 use super::builder::ReplicatedLogBuilder;
 use super::error::ProposeError;
-use super::leader::lease::{LeaderInfo, Leadership};
+use super::leader::leadership::Leadership;
+use super::leader::lease::LeaderInfo;
 use super::raft::handle::RaftHandle;
 use super::starting::StartingLog;
 use super::state_machine::StateMachine;
@@ -84,6 +85,11 @@ impl<A: StateMachine> ReplicatedLog<A> {
     /// Returns a new seed for the jitter of a retry loop.
     pub(crate) fn jitter_seed(&self) -> u64 {
         self.backend.jitter_seed()
+    }
+
+    /// Returns a future that completes when the local state may have changed, or the replica stops.
+    pub(crate) fn applied(&self) -> BoxFuture<'static, ()> {
+        self.backend.applied()
     }
 
     /// Replicates `command`, and returns the state machine's response once it is applied. It can be

@@ -34,7 +34,9 @@ pub use greenroom_protocols_core::raft::{
 };
 pub use handle::{ReplicatedLog, ReplicatedLogExt};
 pub use kv::{KeyValue, KvActor, KvActorCalls, KvActorMsg, KvCommand, VersionConflict, Versioned};
-pub use leader::lease::{LeaderInfo, LeaderLease, Leadership};
+pub use leader::leadership::Leadership;
+pub use leader::lease::{Contact, LeaderInfo, LeaderLease};
+pub(crate) use leader::placement::{SingletonLease, StopBlocker};
 pub(crate) use leader::tasks::KillOnDrop;
 pub use leader::tasks::{LeaderElection, LogElectionExt};
 pub use proxy::LogProxy;

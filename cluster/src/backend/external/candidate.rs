@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use greenroom_protocols::Epoch;
 use greenroom_protocols::membership::MemberId;
 use greenroom_protocols::replicated_log::external::Election;
-use greenroom_protocols::replicated_log::{GroupId, LeaderInfo, LeaderLease};
+use greenroom_protocols::replicated_log::{Contact, GroupId, LeaderInfo, LeaderLease};
 use greenroom_resilience::logging;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -18,6 +18,7 @@ use super::store::ExternalStore;
 #[derive(Debug, Clone, Default)]
 pub(in crate::backend) struct Candidates {
     list: Arc<Mutex<Vec<Candidate>>>,
+    contact: Arc<Mutex<Contact>>,
     wake: Arc<Notify>,
 }
 
@@ -35,9 +36,24 @@ impl Candidates {
             view: Arc::default(),
         };
 
+        let contact = self.contact.lock();
+        candidate.lease.set_contact(*contact);
         self.list.lock().push(candidate.clone());
+        drop(contact);
+
         self.request_round();
         candidate
+    }
+
+    /// Records for all elections whether this node has reached another one.
+    pub(super) fn set_contact(&self, contact: Contact) {
+        let mut current = self.contact.lock();
+        if std::mem::replace(&mut *current, contact) != contact {
+            for candidate in self.list() {
+                candidate.lease.set_contact(contact);
+            }
+            self.request_round();
+        }
     }
 
     pub(in crate::backend) fn list(&self) -> Vec<Candidate> {
@@ -156,6 +172,10 @@ impl Election for Candidate {
     fn leader(&self) -> Option<LeaderInfo> {
         let (leader, valid_until) = self.view.lock().leader.clone()?;
         (Instant::now() < valid_until).then_some(leader)
+    }
+
+    fn scope(&self) -> Option<GroupId> {
+        Some(self.scope)
     }
 
     fn health_changed(&self) {

@@ -2,11 +2,11 @@
 
 use std::future::ready;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures::FutureExt;
-use futures::future::select;
+use futures::future::{Either, select};
+use futures::{FutureExt, StreamExt};
 use greenroom::Failure;
 use greenroom_protocols::Membership;
 use greenroom_protocols::host::Retry;
@@ -50,6 +50,7 @@ pub(crate) struct Member {
     state: Mutex<State>,
     /// Notified after each round in which the node was registered.
     renewed: Notify,
+    membership: OnceLock<Membership>,
 }
 
 #[derive(Default)]
@@ -83,6 +84,7 @@ impl Member {
             candidates,
             state: Mutex::default(),
             renewed: Notify::new(),
+            membership: OnceLock::new(),
         });
 
         let mut outage = None;
@@ -109,7 +111,7 @@ impl Member {
 
         Ok(match session.round().await? {
             Round::Member(addresses) => {
-                self.state.lock().peers.update(addresses);
+                self.update_peers(|peers| peers.update(addresses));
                 self.report(None);
                 self.renewed.notify_one();
                 Standing::Registered
@@ -128,6 +130,13 @@ impl Member {
             #[cfg(feature = "etcd")]
             Round::Refused(error) => Standing::Refused(error),
         })
+    }
+
+    fn update_peers<T>(&self, change: impl FnOnce(&mut Peers) -> T) -> T {
+        let mut state = self.state.lock();
+        let result = change(&mut state.peers);
+        self.candidates.set_contact(state.peers.contact());
+        result
     }
 
     /// Runs the session until the system fails or stops, and then leaves.
@@ -183,6 +192,7 @@ impl Member {
 
     /// Supplies `membership` with seeds from now on, and checks the session for health.
     pub(crate) fn attach(self: &Arc<Self>, membership: &Membership) {
+        self.membership.get_or_init(|| membership.clone());
         let follow = Arc::clone(self).follow_peers(membership.clone());
         self.local.tasks.spawn("gossip seeds", follow);
 
@@ -204,8 +214,13 @@ impl Member {
     async fn follow_peers(self: Arc<Self>, membership: Membership) {
         let store = self.store.name();
         let mut known_seeds = Vec::new();
+        let mut changes = membership.watch();
         loop {
-            self.renewed.notified().await;
+            // A leader that has just been reached must not go on counting as a stranger.
+            let renewed = pin!(self.renewed.notified());
+            if let Either::Right((None, _)) = select(renewed, changes.next()).await {
+                return;
+            }
 
             let seeds = self.state.lock().peers.seeds();
             if seeds != known_seeds && membership.set_seeds(seeds.clone()).await.is_ok() {
@@ -219,7 +234,7 @@ impl Member {
 
             // The registration of a node that has crashed ends sooner.
             let patience = self.store.lease_ttl() * 3 / 2;
-            let unreachable = self.state.lock().peers.check_reach(is_in_gossip, patience);
+            let unreachable = self.update_peers(|peers| peers.check_reach(is_in_gossip, patience));
             for (peer, address) in unreachable {
                 logging::warn!(
                     peer,
@@ -242,6 +257,12 @@ impl Member {
         Some(format!(
             "the node cannot reach the leader {leader} at {address}"
         ))
+    }
+
+    /// Returns the membership that was [attached](Self::attach).
+    pub(crate) fn membership(&self) -> &Membership {
+        let membership = self.membership.get();
+        membership.expect("the logs start after the membership")
     }
 
     /// Returns some of the other members.

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
 use greenroom::System;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::replica::{LocalRead, MAX_BATCH_SIZE, Replica, Reply, Request};
 use super::store::LogStore;
@@ -19,7 +19,8 @@ use crate::replicated_log::any_backend::AnyBackend;
 use crate::replicated_log::any_state::{AnyRead, AnyValue, StateType};
 use crate::replicated_log::leader::resignation::resign_on_shutdown;
 use crate::replicated_log::{
-    LeaderInfo, LeaderLease, MemberKind, NodeName, ProposeError, ReplicatedLog, StateMachine,
+    GroupId, LeaderInfo, LeaderLease, MemberKind, NodeName, ProposeError, ReplicatedLog,
+    StateMachine,
 };
 
 /// The number of queued requests above which callers wait, and the most requests in one batch.
@@ -34,6 +35,12 @@ pub trait Election: Debug + Send + Sync + 'static {
 
     /// Returns the leader as last known to this node.
     fn leader(&self) -> Option<LeaderInfo>;
+
+    /// Returns the scope of the leaders' fencing tokens, which a singleton on another node than the
+    /// leader needs. Default: `None`.
+    fn scope(&self) -> Option<GroupId> {
+        None
+    }
 
     /// Called when the [health](LeaderLease::health) of this node may have changed. Default: does
     /// nothing, so the leadership does not follow it.
@@ -58,6 +65,8 @@ struct Backend {
     requests: mpsc::Sender<Request>,
     local_reads: mpsc::Sender<LocalRead>,
     election: Box<dyn Election>,
+    /// Notified when the replica has applied entries, and when it has stopped.
+    applied: Arc<Notify>,
     /// The error that stopped the replica, if it is more specific than `Stopped`.
     halted: Arc<OnceLock<ProposeError>>,
 }
@@ -130,8 +139,11 @@ impl Backend {
             read_queue,
             state_type,
         );
-        let mut task = tokio::spawn(replica.run(queue, Arc::clone(&halted)));
+        let applied = Arc::<Notify>::default();
+        let run = replica.run(queue, Arc::clone(&halted), Arc::clone(&applied));
+        let mut task = tokio::spawn(run);
 
+        let stopped = Arc::clone(&applied);
         let watched = system.clone();
         tokio::spawn(async move {
             let terminated = pin!(watched.terminated());
@@ -143,6 +155,7 @@ impl Backend {
 
             task.abort();
             lease.close();
+            stopped.notify_waiters();
         });
 
         Self {
@@ -151,6 +164,7 @@ impl Backend {
             requests,
             local_reads,
             election,
+            applied,
             halted,
         }
     }
@@ -210,6 +224,20 @@ impl AnyBackend for Backend {
 
     fn lease(&self) -> &Arc<LeaderLease> {
         self.election.lease()
+    }
+
+    fn applied(&self) -> BoxFuture<'static, ()> {
+        // Created before the check, so that a replica that stops in between still completes it.
+        let applied = Arc::clone(&self.applied).notified_owned();
+        if self.lease().is_closed() {
+            self.changed()
+        } else {
+            applied.boxed()
+        }
+    }
+
+    fn token_scope(&self, _: u64) -> Option<GroupId> {
+        self.election.scope()
     }
 
     fn health_changed(&self) {

@@ -13,7 +13,7 @@ use greenroom_resilience::logging;
 use greenroom_resilience::unstable::WarningLimiter;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
@@ -137,17 +137,24 @@ impl Replica {
         }
     }
 
-    /// Serves `queue` until it is closed or there is a fatal error.
+    /// Serves `queue` until it is closed or there is a fatal error. Notifies `applied` of progress.
     pub(super) async fn run(
         mut self,
         mut queue: mpsc::Receiver<Request>,
         halted: Arc<OnceLock<ProposeError>>,
+        applied: Arc<Notify>,
     ) {
         let mut next = None;
         let mut retry = Retry::fixed(RETRY_DELAY, &self.system);
         loop {
             let mut batch = Batch::collect(&mut next, &mut queue);
-            match self.serve(&mut batch).await {
+            let previous_index = self.applied.position.index;
+            let result = self.serve(&mut batch).await;
+            if self.applied.position.index > previous_index {
+                applied.notify_waiters();
+            }
+
+            match result {
                 Ok(()) => {
                     if self.is_failing {
                         self.is_failing = false;

@@ -1,21 +1,19 @@
-//! [`Leadership`] and [`LeaderLease`]: time-limited proof that this node is the leader.
+//! [`LeaderLease`]: the state of this node in an election, and of the work that depends on it.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::mem::replace;
-use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::future::select;
 use greenroom_protocols_core::raft::GroupId;
-use greenroom_protocols_core::{Epoch, Fenced, Health};
+use greenroom_protocols_core::{Epoch, Health};
 use greenroom_resilience::logging;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, timeout};
 
 /// The leader of a replicated log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,22 +33,9 @@ impl LeaderInfo {
     }
 }
 
-/// A handle to one term of this node's leadership. While its lease is valid, no other node can be
-/// the leader.
-///
-/// Each use checks the lease against the clock, so a process that was paused for a minute sees that
-/// the lease has expired. The process can still be paused right after a check, and the clock stops
-/// while the host is suspended, as it does in some paused virtual machines. Therefore send the
-/// [epoch](Self::epoch) as a fencing token with every external effect, and let the receiver compare
-/// it with the highest epoch that it has seen.
-#[derive(Debug, Clone)]
-pub struct Leadership {
-    epoch: Epoch<GroupId>,
-    lease: Arc<LeaderLease>,
-}
-
 /// The epoch and expiry time of a node's leadership. The built-in Raft or an
-/// [`Election`](crate::replicated_log::external::Election) updates it, and [`Leadership`] reads it.
+/// [`Election`](crate::replicated_log::external::Election) updates it, and
+/// [`Leadership`](crate::replicated_log::Leadership) reads it.
 #[derive(Debug)]
 pub struct LeaderLease {
     /// The instant from which the lease's expiry time is measured.
@@ -60,6 +45,20 @@ pub struct LeaderLease {
     changed: Notify,
     /// Notified when any node becomes the new leader.
     leader_changed: Notify,
+    /// For the lease of a singleton, that of the cluster's leader and the singleton's work in it.
+    parent: Option<(Arc<Self>, Work)>,
+}
+
+/// Whether a node has reached another of those that are registered in its store.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Contact {
+    /// It has, or there is no other.
+    #[default]
+    Made,
+    /// It is still trying. It leaves a vacant leadership to the others, but keeps one that it has.
+    Pending,
+    /// It has had the time for that, and gives its leaderships to any node that has succeeded.
+    Failed,
 }
 
 #[derive(Debug, Default)]
@@ -71,6 +70,13 @@ struct State {
     health: Health,
     /// Whether the node has resigned for good, whatever its `health`.
     has_resigned: bool,
+    contact: Contact,
+    /// Until when this node counts as impaired, because its singleton has failed to start.
+    impaired_until: Option<Instant>,
+    /// The leases of the singletons.
+    children: Vec<Weak<LeaderLease>>,
+    /// Those of them that last exactly as long as this leadership.
+    followers: Vec<Weak<LeaderLease>>,
     /// The number of singletons that this node has been given.
     singleton_count: usize,
     /// How much of each work is running on this node.
@@ -97,81 +103,25 @@ impl State {
         self.running.entry(work).or_default()
     }
 
+    fn is_impaired(&self) -> bool {
+        self.impaired_until.is_some_and(|end| Instant::now() < end)
+    }
+
     fn must_stop(&self, work: Work) -> bool {
         self.stopping >= Some(work)
     }
 }
 
 /// Counts a task or a singleton as running until it is dropped.
-pub(super) struct WorkGuard<'a> {
-    lease: &'a LeaderLease,
+pub(super) struct WorkGuard {
+    lease: Arc<LeaderLease>,
     work: Work,
 }
 
-impl Drop for WorkGuard<'_> {
+impl Drop for WorkGuard {
     fn drop(&mut self) {
         *self.lease.state.lock().running(self.work) -= 1;
         self.lease.changed.notify_waiters();
-    }
-}
-
-impl Leadership {
-    /// Returns the epoch (fencing token) of this leadership, or `None` if it has ended or its lease
-    /// has expired.
-    #[must_use]
-    pub fn epoch(&self) -> Option<Epoch<GroupId>> {
-        let state = self.lease.state.lock();
-        let is_leased = self.lease.clock_origin.elapsed() < state.expires_at;
-        (is_leased && state.epoch == Some(self.epoch)).then_some(self.epoch)
-    }
-
-    /// Attaches this leader's fencing token to `value`, or returns `None` if the leadership is no
-    /// longer valid. A [`FenceGuard`](greenroom_protocols_core::FenceGuard) at the receiver rejects
-    /// the value once it has seen the token of a later leader.
-    #[must_use]
-    pub fn fence<T>(&self, value: T) -> Option<Fenced<T, GroupId>> {
-        Some(Fenced::new(self.epoch()?, value))
-    }
-
-    /// Waits until this leadership ends or its lease expires.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe: it has no side effects.
-    pub async fn lost(&self) {
-        self.lost_for(Duration::ZERO).await;
-    }
-
-    /// Waits until this node begins to stop gracefully. It is still the leader then, and its tasks
-    /// have the system's [`stop_grace`](greenroom::System::stop_grace) to finish.
-    ///
-    /// A task that repeats its work waits for this between two rounds, and then returns.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe: it has no side effects.
-    pub async fn stopping(&self) {
-        self.lease.must_stop(Work::Task).await;
-    }
-
-    /// Waits until this node steps down, or its lease has been expired for `grace_period`. An
-    /// expired lease can still be extended within the same term.
-    pub(crate) async fn lost_for(&self, grace_period: Duration) {
-        loop {
-            let changed = self.lease.changed();
-            let expires_at = {
-                let state = self.lease.state.lock();
-                if state.epoch != Some(self.epoch) {
-                    return;
-                }
-                self.lease.clock_origin + state.expires_at + grace_period
-            };
-            if Instant::now() >= expires_at {
-                return;
-            }
-
-            select(pin!(sleep_until(expires_at)), pin!(changed)).await;
-        }
     }
 }
 
@@ -180,27 +130,99 @@ impl LeaderLease {
     /// `clock_origin`.
     #[must_use]
     pub fn new(clock_origin: Instant) -> Arc<Self> {
+        Self::with_parent(clock_origin, None)
+    }
+
+    fn with_parent(clock_origin: Instant, parent: Option<(Arc<Self>, Work)>) -> Arc<Self> {
         Arc::new(Self {
             clock_origin,
             state: Mutex::default(),
             changed: Notify::new(),
             leader_changed: Notify::new(),
+            parent,
         })
+    }
+
+    /// Creates the lease for the election of a new singleton, with the same clock origin. The
+    /// singleton stops with this lease's work, before the earlier ones, and its lease then closes.
+    #[must_use]
+    pub fn for_singleton(self: &Arc<Self>) -> Arc<Self> {
+        let parent = (Arc::clone(self), self.add_singleton());
+        let child = Self::with_parent(self.clock_origin, Some(parent));
+
+        let mut state = self.state.lock();
+        child.state.lock().is_closed = state.is_closed;
+        state.children.push(Arc::downgrade(&child));
+        child
+    }
+
+    /// Returns the lease that counts the work of this one.
+    pub(super) fn root(self: &Arc<Self>) -> &Arc<Self> {
+        self.parent.as_ref().map_or(self, |(parent, _)| parent)
+    }
+
+    /// Returns the work of the singleton that this lease is for, if any.
+    pub(super) fn singleton_work(&self) -> Option<Work> {
+        self.parent.as_ref().map(|(_, work)| *work)
+    }
+
+    /// Makes the singleton's lease `child` valid as `epoch` whenever this one is, until `term`
+    /// ends. Does nothing if it has ended already.
+    pub(super) fn share(&self, term: u64, child: &Arc<Self>, epoch: Epoch<GroupId>) {
+        let mut state = self.state.lock();
+        if state.epoch.is_some_and(|own| own.number() == term) {
+            child.on_elected(epoch);
+            child.extend(state.expires_at);
+            state.followers.push(Arc::downgrade(child));
+        }
+    }
+
+    /// Returns the epoch in which this node is elected, and when its lease expires.
+    pub(super) fn tenure(&self) -> Option<(Epoch<GroupId>, Instant)> {
+        let state = self.state.lock();
+        Some((state.epoch?, self.clock_origin + state.expires_at))
+    }
+
+    /// Returns the time since the clock origin.
+    pub(super) fn now(&self) -> Duration {
+        self.clock_origin.elapsed()
     }
 
     /// Records that this node was elected in `epoch`. The lease is not valid until a quorum has
     /// acknowledged the leader and [`extend`](Self::extend) is called.
     pub fn on_elected(&self, epoch: Epoch<GroupId>) {
+        self.set_epoch(Some(epoch));
+    }
+
+    fn set_epoch(&self, epoch: Option<Epoch<GroupId>>) {
         let mut state = self.state.lock();
-        state.epoch = Some(epoch);
+        state.epoch = epoch;
         state.expires_at = Duration::ZERO;
+
+        // Locks are taken from the parent to the child.
+        for follower in state
+            .followers
+            .drain(..)
+            .filter_map(|child| child.upgrade())
+        {
+            follower.set_epoch(None);
+        }
+        drop(state);
+
+        self.changed.notify_waiters();
     }
 
     /// Sets the expiry time, measured from the clock origin. A quorum must have promised not to
     /// elect another leader before `expires_at`. It can be earlier than the previous value, because
     /// a leadership transfer or a membership change can give up the rest of the lease.
     pub fn extend(&self, expires_at: Duration) {
-        let previous = replace(&mut self.state.lock().expires_at, expires_at);
+        let mut state = self.state.lock();
+        let previous = replace(&mut state.expires_at, expires_at);
+        for follower in state.followers.iter().filter_map(Weak::upgrade) {
+            follower.extend(expires_at);
+        }
+        drop(state);
+
         // Waiters need no notification if the lease was still valid and is not shortened.
         let is_continuous = (self.clock_origin.elapsed()..=expires_at).contains(&previous);
         if !is_continuous {
@@ -210,14 +232,35 @@ impl LeaderLease {
 
     /// Records that this node is no longer the leader.
     pub fn revoke(&self) {
-        self.state.lock().epoch = None;
-        self.changed.notify_waiters();
+        if let Some((parent, _)) = &self.parent {
+            let followers = &mut parent.state.lock().followers;
+            followers.retain(|follower| !std::ptr::eq(follower.as_ptr(), self));
+        }
+
+        self.set_epoch(None);
     }
 
     /// Revokes the lease permanently, because the replica has stopped.
     pub fn close(&self) {
-        self.state.lock().is_closed = true;
+        let children = {
+            let mut state = self.state.lock();
+            state.is_closed = true;
+            std::mem::take(&mut state.children)
+        };
+
         self.revoke();
+        for child in children.iter().filter_map(Weak::upgrade) {
+            child.close();
+        }
+    }
+
+    /// Waits until the lease is [closed](Self::close).
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn closed(&self) {
+        self.wait_until(|| self.is_closed()).await;
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -228,12 +271,42 @@ impl LeaderLease {
     /// candidate that it [yields to](Health::yields_to).
     #[must_use]
     pub fn health(&self) -> Health {
+        let of_node = self.parent.as_ref().map(|(parent, _)| parent.health());
         let state = self.state.lock();
-        if state.has_resigned {
+        let is_stranger = match state.contact {
+            Contact::Made => false,
+            Contact::Pending => state.epoch.is_none(),
+            Contact::Failed => true,
+        };
+
+        let health = of_node.unwrap_or(state.health);
+        if state.has_resigned || is_stranger {
             Health::Withdrawn
+        } else if state.is_impaired() {
+            health.min(Health::Impaired)
         } else {
-            state.health
+            health
         }
+    }
+
+    /// Records whether this node has reached another one, which its [health](Self::health) shows.
+    pub fn set_contact(&self, contact: Contact) {
+        self.state.lock().contact = contact;
+    }
+
+    pub(super) fn set_impaired_until(&self, time: Option<Instant>) {
+        self.state.lock().impaired_until = time;
+    }
+
+    /// Returns whether this lease's singleton has recently failed to start on this node.
+    pub(super) fn is_impaired(&self) -> bool {
+        self.state.lock().is_impaired()
+    }
+
+    pub(super) fn runs_singleton(&self) -> bool {
+        let state = self.state.lock();
+        let mut running = state.running.iter();
+        running.any(|(work, count)| *work != Work::Task && *count > 0)
     }
 
     pub(super) fn set_health(&self, health: Health) {
@@ -257,7 +330,11 @@ impl LeaderLease {
     }
 
     /// Returns `None` if `work` may not start any more.
-    pub(super) fn start_work(&self, work: Work, stop_grace: Duration) -> Option<WorkGuard<'_>> {
+    pub(super) fn start_work(
+        self: &Arc<Self>,
+        work: Work,
+        stop_grace: Duration,
+    ) -> Option<WorkGuard> {
         let mut state = self.state.lock();
         state.stop_grace = state.stop_grace.max(stop_grace);
 
@@ -266,7 +343,8 @@ impl LeaderLease {
         }
 
         *state.running(work) += 1;
-        Some(WorkGuard { lease: self, work })
+        let lease = Arc::clone(self);
+        Some(WorkGuard { lease, work })
     }
 
     /// Stops this node's leader tasks, and then its singletons in reverse start order, gracefully
@@ -294,7 +372,7 @@ impl LeaderLease {
         };
         self.changed.notify_waiters();
 
-        let stopped = self.wait_for(|state| *state.running(work) == 0);
+        let stopped = self.wait_until(|| *self.state.lock().running(work) == 0);
 
         // A task reports by itself that it is cancelled.
         if timeout(stop_grace, stopped).await.is_err() && work != Work::Task {
@@ -308,13 +386,13 @@ impl LeaderLease {
 
     /// Waits until `work` is asked to stop.
     pub(super) async fn must_stop(&self, work: Work) {
-        self.wait_for(|state| state.must_stop(work)).await;
+        self.wait_until(|| self.state.lock().must_stop(work)).await;
     }
 
-    async fn wait_for(&self, condition: impl Fn(&mut State) -> bool) {
+    pub(super) async fn wait_until(&self, condition: impl Fn() -> bool) {
         loop {
             let changed = self.changed();
-            if condition(&mut self.state.lock()) {
+            if condition() {
                 return;
             }
             changed.await;
@@ -338,13 +416,5 @@ impl LeaderLease {
     /// Returns a future that completes the next time this node gains or loses leadership.
     pub(super) fn changed(&self) -> Notified<'_> {
         self.changed.notified()
-    }
-
-    /// Returns the current leadership, if the lease is valid.
-    pub(crate) fn leadership(self: &Arc<Self>) -> Option<Leadership> {
-        let epoch = self.state.lock().epoch?;
-        let lease = Arc::clone(self);
-        let leadership = Leadership { epoch, lease };
-        leadership.epoch().is_some().then_some(leadership)
     }
 }

@@ -58,7 +58,8 @@ async fn resign(log: &dyn AnyBackend) {
     let limit = step_timeout(log);
     let must_hand_over = async || lease.is_elected() && log.has_successor().await;
     let had_successor = timeout(limit, must_hand_over()).await == Ok(true);
-    if had_successor {
+    // A singleton that runs apart from the leader can move to any other node that has started it.
+    if had_successor || !lease.is_elected() && lease.runs_singleton() {
         lease.stop_all_work().await;
     }
 

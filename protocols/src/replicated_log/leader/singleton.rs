@@ -1,4 +1,5 @@
-//! Cluster singletons: an actor that runs on the leader, and a reference to it on every node.
+//! Cluster singletons: an actor that runs on the leader of its election, and a reference to it on
+//! every node.
 //!
 //! # Design
 //!
@@ -20,10 +21,12 @@ use greenroom::{
     Actor, ActorId, ActorPath, ActorRef, ActorResult, Context, Failure, Listing, Reply, ServiceKey,
     SpawnError,
 };
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use super::lease::{Leadership, Work};
+use super::leadership::{Leadership, MAX_LAPSE};
+use super::lease::{LeaderLease, Work};
 use super::tasks::LeaderElection;
 
 /// The delay before an instance that was stopped or killed from outside is replaced.
@@ -32,6 +35,34 @@ const RESTART_DELAY: Duration = Duration::from_secs(1);
 /// The time between the end of the announcement and the stop of the instance, in which the
 /// messages that are on their way arrive. It is far longer than a round trip in a data center.
 const NOTICE_PERIOD: Duration = Duration::from_millis(100);
+
+/// For how long the starts of an instance must fail until another node gets its turn.
+const START_PATIENCE: Duration = Duration::from_secs(10);
+
+/// For how long after that this node leaves the singleton to the others.
+const START_COOLDOWN: Duration = Duration::from_secs(60);
+
+/// Notices that an instance keeps failing to start. One that starts and then fails in a handler
+/// stays, because its mailbox would be lost, and the cause is more likely in a message.
+struct Starts {
+    lease: Arc<LeaderLease>,
+    /// When the first attempt began that no successful start has followed.
+    trying_since: Mutex<Option<Instant>>,
+}
+
+impl Starts {
+    fn record_attempt(&self) {
+        let now = Instant::now();
+        if now - *self.trying_since.lock().get_or_insert(now) >= START_PATIENCE {
+            self.lease.set_impaired_until(Some(now + START_COOLDOWN));
+        }
+    }
+
+    fn record_success(&self) {
+        *self.trying_since.lock() = None;
+        self.lease.set_impaired_until(None);
+    }
+}
 
 /// The message type of an [`Announcer`]. It is never sent.
 #[derive(Serialize, Deserialize)]
@@ -126,10 +157,22 @@ impl LeaderElection {
         name: &str,
         factory: impl Fn(Leadership) -> A + Send + Sync + 'static,
     ) -> Result<ActorRef<A::Msg>, Failure> {
-        let factory = Arc::new(factory);
+        let (factory, lease) = (Arc::new(factory), Arc::clone(&self.lease));
         let spawn: Box<SpawnFn<A::Msg>> = Box::new(move |leadership, ctx| {
-            let factory = Arc::clone(&factory);
-            ctx.spawn("instance", move || factory(leadership.clone()))
+            let starts = Arc::new(Starts {
+                lease: Arc::clone(&lease),
+                trying_since: Mutex::default(),
+            });
+
+            let (factory, attempts) = (Arc::clone(&factory), Arc::clone(&starts));
+            let gate = leadership.gate();
+            let instance = move || {
+                attempts.record_attempt();
+                factory(leadership.clone())
+            };
+            ctx.spawn("instance", instance)
+                .gate(gate)
+                .on_started(move || starts.record_success())
                 .restart(RestartType::Permanent)
                 .intensity(u32::MAX, Duration::MAX)
                 .start()
@@ -141,7 +184,7 @@ impl LeaderElection {
             name: name.to_owned(),
             node: node.clone(),
             election: self.clone(),
-            work: self.lease.add_singleton(),
+            work: (self.lease.singleton_work()).unwrap_or_else(|| self.lease.add_singleton()),
             spawn,
             reference: reference.clone(),
             local: None,
@@ -163,16 +206,26 @@ fn share_announcers(node: &Node) -> BoxFuture<'_, ActorResult> {
     Box::pin(async move { Ok(node.share(&ANNOUNCERS).await?) })
 }
 
-/// Runs an instance for each leadership of this node.
+/// Runs an instance for each leadership of this node, until the singleton must stop for good.
 async fn lead<M: RemoteMessage>(
     election: LeaderElection,
     work: Work,
     manager: ActorRef<ManagerMsg<M>>,
 ) {
-    let lease = &election.lease;
+    let _withdrawal = Withdrawal(&election.lease);
+    let lease = election.lease.root();
     let stop_grace = election.system.stop_grace().saturating_add(NOTICE_PERIOD);
+    let mut delay = Duration::ZERO;
 
-    while let Ok(leadership) = election.wait_for_leadership().await {
+    loop {
+        let elected = async {
+            sleep(delay).await;
+            election.wait_for_leadership().await
+        };
+        let leadership = match select(pin!(lease.must_stop(work)), pin!(elected)).await {
+            Either::Right((Ok(leadership), _)) => leadership,
+            _ => return,
+        };
         let Some(running) = lease.start_work(work, stop_grace) else {
             return;
         };
@@ -194,7 +247,7 @@ async fn lead<M: RemoteMessage>(
         };
         let ended = async { drop(select(pin!(actor.terminated()), pin!(hand_over)).await) };
         let has_ended = matches!(
-            select(pin!(ended), pin!(leadership.lost())).await,
+            select(pin!(ended), pin!(leadership.lost_for(MAX_LAPSE))).await,
             Either::Left(_)
         );
 
@@ -203,8 +256,21 @@ async fn lead<M: RemoteMessage>(
         join(announcer.terminated(), actor.terminated()).await;
         drop(running);
 
-        if has_ended {
-            sleep(RESTART_DELAY).await;
+        delay = if has_ended {
+            RESTART_DELAY
+        } else {
+            Duration::ZERO
+        };
+    }
+}
+
+/// Ends this node's part in the election of a singleton when it is dropped.
+struct Withdrawal<'a>(&'a LeaderLease);
+
+impl Drop for Withdrawal<'_> {
+    fn drop(&mut self) {
+        if self.0.singleton_work().is_some() {
+            self.0.close();
         }
     }
 }
@@ -314,5 +380,8 @@ impl<M: RemoteMessage> Actor for Manager<M> {
 impl<M: RemoteMessage> Drop for Manager<M> {
     fn drop(&mut self) {
         self.reference.close();
+
+        // The actor may never have started.
+        drop(Withdrawal(&self.election.lease));
     }
 }

@@ -11,11 +11,13 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
 use greenroom::panic::catch_panic;
+use greenroom::poll_gate::gated;
 use greenroom::{ActorRef, Failure, System};
 use greenroom_resilience::logging;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::lease::{LeaderInfo, LeaderLease, Leadership, Work};
+use super::leadership::{Leadership, MAX_LAPSE};
+use super::lease::{LeaderInfo, LeaderLease, Work};
 use crate::host::Retry;
 use crate::replicated_log::error::ProposeError;
 use crate::replicated_log::external::Election;
@@ -28,6 +30,9 @@ const RESTART_DELAYS: RangeInclusive<Duration> = Duration::from_millis(20)..=Dur
 /// The time for which a task must run until its next restart has the shortest delay again.
 const RESET_BACKOFF_AFTER: Duration = Duration::from_secs(30);
 
+/// How long a resignation waits for an election without a log to hand over.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
+
 type LeaderQuery = BoxFuture<'static, Result<Option<LeaderInfo>, ProposeError>>;
 
 /// A handle to this node's part in a leader election: that of a [log](LogElectionExt::election),
@@ -37,6 +42,8 @@ pub struct LeaderElection {
     pub(super) system: System,
     pub(super) lease: Arc<LeaderLease>,
     leader: Arc<dyn Fn() -> LeaderQuery + Send + Sync>,
+    /// Makes this node withdrawn, and waits for a successor.
+    resign: Arc<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
 }
 
 impl<A: StateMachine> ReplicatedLog<A> {
@@ -58,6 +65,9 @@ impl<A: StateMachine> ReplicatedLog<A> {
     /// Runs `task` each time this node becomes the leader, and cancels it when the node loses
     /// leadership. Use it for work such as a scheduler or a cleanup job. Returns when the node
     /// [resigns](Self::resign) or the replica stops.
+    ///
+    /// While the lease is expired, the task is not polled. It continues if the lease is renewed
+    /// within 10 s, and is otherwise cancelled.
     ///
     /// A task that panics is logged, and runs again after a backoff from 20 ms to 5 s. In a
     /// shutdown, it [learns](Leadership::stopping) of that and has the system's
@@ -92,7 +102,15 @@ impl<A: StateMachine> LogElectionExt for ReplicatedLog<A> {
             let log = log.clone();
             async move { log.leader().await }.boxed()
         };
+
+        let log = self.clone();
+        let resign = move || {
+            let log = log.clone();
+            async move { log.resign().await }.boxed()
+        };
+
         LeaderElection {
+            resign: Arc::new(resign),
             system: self.system().clone(),
             lease: Arc::clone(self.backend.lease()),
             leader: Arc::new(leader),
@@ -104,11 +122,31 @@ impl LeaderElection {
     /// Creates a handle to `election`, which has stopped once it [closes](LeaderLease::close) its
     /// lease.
     pub fn new(system: &System, election: impl Election) -> Self {
+        let lease = Arc::clone(election.lease());
+        let resign = move || {
+            lease.resign();
+            let lease = Arc::clone(&lease);
+            let replaced = async move { lease.wait_until(|| !lease.is_elected()).await };
+            timeout(HANDOVER_TIMEOUT, replaced).map(drop).boxed()
+        };
+
         Self {
+            resign: Arc::new(resign),
             system: system.clone(),
             lease: Arc::clone(election.lease()),
             leader: Arc::new(move || ready(Ok(election.leader())).boxed()),
         }
+    }
+
+    /// Stops this node's tasks and singletons gracefully and for good, and hands the leadership
+    /// over if another node can take it.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, they may have stopped while the node still leads. Call it again.
+    pub async fn resign(&self) {
+        self.lease.stop_all_work().await;
+        (self.resign)().await;
     }
 
     /// Returns the leader as last known to this node, which may be out of date.
@@ -161,7 +199,7 @@ impl LeaderElection {
     /// Cancelling this future cancels the running task.
     pub async fn while_leading(&self, task: impl AsyncFnOnce(Leadership) + Clone) {
         let mut restarts = Retry::new(RESTART_DELAYS, &self.system);
-        while let Ok(leadership) = self.wait_for_leadership().await {
+        while let Some(leadership) = self.leadership_for_task().await {
             let Some(running) = self.lease.start_work(Work::Task, self.system.stop_grace()) else {
                 return;
             };
@@ -170,18 +208,33 @@ impl LeaderElection {
             // With `AsyncFn` instead of a clone, rustc often cannot prove the caller to be `Send`.
             let task = task.clone();
             let task = async { task(leadership.clone()).await };
-            let end = match select(self.interruption(&leadership), pin!(unless_panic(task))).await {
+            let gate = leadership.gate();
+            let task = gated(&*gate, unless_panic(task));
+            let end = match select(self.interruption(&leadership), pin!(task)).await {
                 Either::Left(_) => continue,
                 Either::Right((end, _)) => end,
             };
             drop(running);
 
             match end {
+                // The task has given up because of a lapse that began while it was being polled.
+                Ok(()) if leadership.has_reported_loss() => {}
                 // Do not run a finished task again within the same leadership.
-                Ok(()) => leadership.lost().await,
+                Ok(()) => leadership.ended().await,
                 Err(failure) => sleep(restart_delay(&mut restarts, started_at, &failure)).await,
             }
         }
+    }
+
+    /// Waits until this node leads. Returns `None` once it runs no more tasks.
+    fn leadership_for_task(&self) -> BoxFuture<'_, Option<Leadership>> {
+        Box::pin(async move {
+            let stopped = pin!(self.lease.must_stop(Work::Task));
+            match select(stopped, pin!(self.wait_for_leadership())).await {
+                Either::Left(_) => None,
+                Either::Right((leadership, _)) => leadership.ok(),
+            }
+        })
     }
 
     /// Waits until a running task must be cancelled.
@@ -194,7 +247,7 @@ impl LeaderElection {
                 is_stopping = true;
                 sleep(stop_grace).await;
             };
-            select(pin!(overdue), pin!(leadership.lost())).await;
+            select(pin!(overdue), pin!(leadership.lost_for(MAX_LAPSE))).await;
 
             if is_stopping {
                 logging::warn!(

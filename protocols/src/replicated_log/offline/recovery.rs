@@ -42,7 +42,7 @@ pub(crate) fn raised_token_floor(entry: &Entry<Bytes>) -> Option<u64> {
 }
 
 /// Converts between the ID of the group that runs in `term` and the log's original group ID.
-fn toggle_cluster_id(group: GroupId, term: u64) -> GroupId {
+pub(crate) fn toggle_cluster_id(group: GroupId, term: u64) -> GroupId {
     GroupId(group.0 ^ u64::from(cluster_id_of(term)))
 }
 

@@ -26,6 +26,7 @@ use crate::replicated_log::any_backend::{AnyBackend, POLL_INTERVAL};
 use crate::replicated_log::any_state::{AnyRead, AnyValue};
 use crate::replicated_log::error::ProposeError;
 use crate::replicated_log::leader::lease::{LeaderInfo, LeaderLease};
+use crate::replicated_log::offline::recovery::toggle_cluster_id;
 use crate::replicated_log::replica::clients::check_size;
 use crate::replicated_log::replica::erasure::{BackupFork, PurgeRequest};
 use crate::replicated_log::replica::io::{ReplicaHost, ReplicaMsg};
@@ -333,6 +334,10 @@ impl AnyBackend for RaftHandle {
 
     fn lease(&self) -> &Arc<LeaderLease> {
         &self.lease
+    }
+
+    fn token_scope(&self, term: u64) -> Option<GroupId> {
+        Some(toggle_cluster_id(self.group, term))
     }
 
     fn health_changed(&self) {

@@ -1,4 +1,4 @@
-//! Singletons whose start is interrupted.
+//! Singletons whose start is interrupted, and leaders' tasks whose lease lapses.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use greenroom::prelude::*;
 use greenroom::testkit;
 use greenroom_protocols::Epoch;
-use greenroom_protocols::replicated_log::{GroupId, LeaderElection, LeaderLease};
+use greenroom_protocols::replicated_log::{GroupId, LeaderElection, LeaderLease, Leadership};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -69,4 +69,35 @@ fn singleton_starts_again_if_its_node_is_reelected_during_the_start() {
 #[test]
 fn singleton_starts_again_if_it_is_killed_during_the_start() {
     assert_starts_again_after(|_, actor| actor.kill());
+}
+
+#[test]
+fn task_runs_again_after_a_lapse_only_if_that_was_long_or_it_has_seen_it() {
+    for (lapse_secs, looks, expected_runs) in [(9, false, 1), (11, false, 2), (1, true, 2)] {
+        testkit::run(1, async |system| {
+            let lease = LeaderLease::new(Instant::now());
+            let election = LeaderElection::new(&system, ManualElection(Arc::clone(&lease)));
+            elect(&lease, 1);
+
+            let runs = Arc::new(Mutex::new(0));
+            let (counter, expiring) = (Arc::clone(&runs), Arc::clone(&lease));
+            let task = async move |leadership: Leadership| {
+                *counter.lock() += 1;
+                if *counter.lock() == 1 {
+                    // The lease expires in the middle of a poll.
+                    expiring.extend(Duration::ZERO);
+                    if looks && leadership.epoch().is_none() {
+                        return;
+                    }
+                    sleep(Duration::from_millis(1)).await;
+                }
+            };
+            tokio::spawn(async move { election.while_leading(task).await });
+
+            sleep(Duration::from_secs(lapse_secs)).await;
+            lease.extend(Duration::from_secs(60));
+            sleep(Duration::from_secs(1)).await;
+            assert_eq!(*runs.lock(), expected_runs, "after {lapse_secs} s");
+        });
+    }
 }

@@ -219,19 +219,14 @@ async fn failing_singleton_is_restarted_and_reported_and_stops_no_node() {
 async fn ask_without_an_instance_waits_and_then_says_that_it_had_no_effect() {
     let world = Arc::default();
     let mut deployment = Deployment::default();
-    let nodes = deployment.start_all(&VOTERS).await;
+    let _voters = deployment.start_all(&VOTERS).await;
     let learner = deployment.start("n4").await;
     let scheduler = start_scheduler(&learner, &world).await;
 
-    let error = scheduler.host().await.unwrap_err();
+    // The learner first leaves the singleton to the leader, which lacks it.
+    let error = scheduler.host().timeout(SECOND).await.unwrap_err();
     assert!(matches!(error, AskError::Unreachable), "{error:?}");
-
-    let start_late = async {
-        sleep(SECOND).await;
-        join_all(nodes.iter().map(|node| start_scheduler(node, &world))).await;
-    };
-    let (host, ()) = join(scheduler.host().into_future(), start_late).await;
-    assert!(host.is_ok(), "{host:?}");
+    assert_eq!(scheduler.host().await.unwrap(), 4);
 
     stop(&learner).await;
     assert!(scheduler.is_stopped());
