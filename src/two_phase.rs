@@ -32,8 +32,8 @@ pub use greenroom_protocols::two_phase::run_conformance_suite;
 pub use greenroom_protocols::two_phase::{
     Coordinator, Decision, EndpointName, InDoubt, NoVoteReason, Participant, ParticipantKey,
     ParticipantLog, ParticipantRecord, Presumption, ResourceManager, RowLocked, TableOperation,
-    TableTransaction, Transaction, TransactionError, TransactionId, TransactionalTable,
-    TwoPhaseConfig, Vote,
+    TableTransaction, Transaction, TransactionError, TransactionId, TransactionStatus,
+    TransactionalTable, TwoPhaseConfig, Vote,
 };
 #[cfg(feature = "postgres")]
 #[doc(inline)]

@@ -2,46 +2,31 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use greenroom::codec::{self, CodecError};
 use greenroom::{
     ActorRef, ActorResult, AskError, Context, Failure, Outcome, Reply, ServiceKey, SpawnError,
     System,
 };
-use greenroom_protocols_core::ConfigError;
 use greenroom_protocols_core::two_phase::{
-    CommitError, Coordinator as Machine, CoordinatorInput, CoordinatorOutput, NoVoteReason,
-    TwoPhaseConfig,
+    CommitError, Coordinator as Machine, CoordinatorInput, CoordinatorOutput, TwoPhaseConfig,
 };
 use parking_lot::Mutex;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 
 use super::decision_log::{DecisionBackend, DecisionLog, DecisionStore};
 use super::discovery::{
-    EncodedOperations, EndpointDirectory, EndpointName, ParticipantKey, PeerEvent, validate_name,
+    EncodedOperations, EndpointDirectory, EndpointName, PeerEvent, validate_name,
 };
+use super::error::TransactionError;
 use super::recovery_supervisor::{Recover, RecoveryMsg, RecoverySupervisor};
-use crate::host::{Driver, DriverMsg, Host, Retry};
+use super::request_table::Opening;
+use super::requests::Requests;
+use crate::host::{Driver, DriverMsg, Host};
 use crate::journal::{Journal, JournalExt, cluster_id_of, token_floor};
 use crate::replicated_log::ReplicatedLog;
-
-/// The backoff range for retries after a lock conflict. A conflicting transaction typically takes
-/// about a millisecond.
-const CONFLICT_BACKOFF: RangeInclusive<Duration> =
-    Duration::from_millis(1)..=Duration::from_millis(200);
-
-/// The most bytes of a transaction's operations for one participant. They travel in one remote
-/// message, whose limit of 4 MiB also has to hold the names of the other participants.
-const MAX_OPERATIONS_SIZE: usize = 4_000_000;
-
-/// The most bytes that the length of an operation takes in that message.
-const LENGTH_PREFIX_SIZE: usize = 4;
 
 /// The coordinators of this system. One that is sent a `Reply` stops taking transactions, and
 /// replies once it has finished those that it has.
@@ -53,13 +38,15 @@ static LOCAL_COORDINATORS: ServiceKey<Reply<()>> = ServiceKey::new("greenroom/lo
 #[doc(alias = "2PC", alias = "transaction manager")]
 pub struct Coordinator {
     supervisor: ActorRef<RecoveryMsg<CoordinatorHost>>,
-    system: System,
+    pub(super) system: System,
     /// The time for which a transaction is retried after lock conflicts.
-    conflict_retry_timeout: Duration,
-    outcomes: Arc<Mutex<TransactionsInfo>>,
+    pub(super) conflict_retry_timeout: Duration,
+    /// `None` if the decisions are in a journal, which no other coordinator sees.
+    pub(super) requests: Option<Requests>,
+    pub(super) outcomes: Arc<Mutex<TransactionsInfo>>,
 }
 
-/// The results that [`Transaction::commit`] has returned since a coordinator was opened. Retries
+/// The results that `Transaction::commit` has returned since a coordinator was opened. Retries
 /// after lock conflicts and transactions with invalid input are not counted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -70,58 +57,6 @@ pub struct TransactionsInfo {
     pub aborted: u64,
     /// The number of transactions that ended with [`TransactionError::Unknown`].
     pub unknown: u64,
-}
-
-/// An error returned by [`Transaction::commit`].
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[non_exhaustive]
-pub enum TransactionError {
-    /// A participant voted no. The transaction was aborted.
-    #[error("transaction aborted: participant {participant} voted no: {reason}")]
-    Refused {
-        /// The name of the participant.
-        participant: String,
-        /// The reason the participant voted no.
-        reason: NoVoteReason,
-    },
-    /// This participant did not vote within `prepare_timeout`, or was not running. The transaction
-    /// was aborted.
-    #[error("transaction aborted: timed out waiting for the vote of {0}")]
-    PrepareTimeout(String),
-    /// The coordinator has too many transactions in flight. The transaction was not started.
-    #[error("transaction not started: the coordinator is overloaded")]
-    Overloaded,
-    /// The coordinator has stopped or is stopping. The transaction was not started, or was aborted.
-    #[error("transaction not committed: the coordinator has stopped")]
-    CoordinatorStopped,
-    /// The coordinator was lost, or the sole participant did not respond. The transaction commits
-    /// at all participants or at none, but the outcome is unknown.
-    #[error("transaction outcome unknown: no response from the coordinator or sole participant")]
-    Unknown,
-    /// An operation cannot be encoded and decoded again, or those for one participant have over
-    /// 4 MB. The transaction was not started.
-    #[error("transaction not started: invalid operation: {0}")]
-    Encode(#[from] CodecError),
-    /// A participant name is invalid. The transaction was not started.
-    #[error(transparent)]
-    InvalidName(#[from] ConfigError),
-}
-
-impl From<CommitError<EndpointName>> for TransactionError {
-    fn from(error: CommitError<EndpointName>) -> Self {
-        match error {
-            CommitError::Refused(participant, reason) => Self::Refused {
-                participant: participant.to_string(),
-                reason,
-            },
-            CommitError::Overloaded => Self::Overloaded,
-            CommitError::Unknown(_) => Self::Unknown,
-            CommitError::PrepareTimeout(participant) => {
-                Self::PrepareTimeout(participant.to_string())
-            }
-            CommitError::Stopped => Self::CoordinatorStopped,
-        }
-    }
 }
 
 impl Coordinator {
@@ -159,6 +94,14 @@ impl Coordinator {
         config: TwoPhaseConfig,
     ) -> Result<Self, SpawnError> {
         let conflict_retry_timeout = config.values().prepare_timeout;
+        let requests = match &backend {
+            DecisionBackend::Journal(_) => None,
+            DecisionBackend::Log(log) => Some(Requests {
+                log: log.clone(),
+                coordinator: name.into(),
+            }),
+        };
+
         let factory = CoordinatorFactory {
             backend,
             config,
@@ -169,26 +112,21 @@ impl Coordinator {
             supervisor: RecoverySupervisor::spawn(system, name, factory, None).await?,
             system: system.clone(),
             conflict_retry_timeout,
+            requests,
             outcomes: Arc::default(),
         })
     }
 
-    /// Creates an empty transaction. No participant is contacted until [`Transaction::commit`].
-    pub fn begin(&self) -> Transaction<'_> {
-        Transaction {
-            coordinator: self,
-            operations: BTreeMap::new(),
-            error: None,
-        }
-    }
-
-    async fn commit(
+    /// Makes one attempt to commit, which needs the `opening` of its request ID if it has one.
+    pub(super) async fn commit(
         &self,
         operations: BTreeMap<EndpointName, EncodedOperations>,
+        opening: Option<Opening>,
     ) -> Result<(), TransactionError> {
         let request = |reply| {
             RecoveryMsg::Forward(DriverMsg::Host(CoordinatorMsg::Commit(CommitRequest {
                 operations,
+                opening,
                 reply,
             })))
         };
@@ -280,126 +218,6 @@ fn map_ask_error(error: &AskError) -> TransactionError {
     }
 }
 
-/// A set of operations to commit atomically, created by [`Coordinator::begin`].
-#[must_use = "a transaction does nothing until `commit` is called"]
-pub struct Transaction<'a> {
-    coordinator: &'a Coordinator,
-    operations: BTreeMap<EndpointName, EncodedOperations>,
-    /// The encoding error of a failed `enlist`, reported by `commit`.
-    error: Option<CodecError>,
-}
-
-impl<'a> Transaction<'a> {
-    /// Adds `operation` for `participant`. A participant executes its operations in the order in
-    /// which they were enlisted. The participants take their turns in the order of their names, so
-    /// transactions cannot deadlock across them.
-    ///
-    /// The operations for one participant can have up to 4 MB together, wherever it runs.
-    pub fn enlist<W: Serialize + DeserializeOwned>(
-        mut self,
-        participant: &ParticipantKey<W>,
-        operation: &W,
-    ) -> Self {
-        match codec::encode(1, operation) {
-            Ok(operation) => {
-                self.operations
-                    .entry(participant.name().into())
-                    .or_default()
-                    .push(operation.into());
-            }
-            Err(error) => self.error = Some(error),
-        }
-
-        self
-    }
-
-    /// Runs two-phase commit, so that all participants apply their operations or none does.
-    ///
-    /// On success, every participant has applied the commit, with two exceptions. The call does not
-    /// wait for a participant that is slow to acknowledge (see
-    /// [`TwoPhaseConfig::resend_interval`]), and it waits for none under presumed commit (see
-    /// [`TwoPhaseConfig::presumption`]).
-    ///
-    /// After a lock conflict, the transaction is retried until [`TwoPhaseConfig::prepare_timeout`]
-    /// has elapsed. For that time it also waits, without any lock, for a participant that is not
-    /// running or whose node is down. A shutdown gives it half of the system's
-    /// [`stop_grace`](System::stop_grace) to collect its votes, and then aborts it.
-    ///
-    /// # Errors
-    ///
-    /// Returns a [`TransactionError`] if the commit is not confirmed. Unless the error is
-    /// [`Unknown`](TransactionError::Unknown), the transaction had no effect.
-    ///
-    /// # Cancel safety
-    ///
-    /// If the future is dropped, the transaction may or may not commit, but it stays atomic.
-    pub async fn commit(self) -> Result<(), TransactionError> {
-        self.commit_boxed().await
-    }
-
-    fn commit_boxed(self) -> BoxFuture<'a, Result<(), TransactionError>> {
-        Box::pin(async move {
-            let Coordinator {
-                system,
-                conflict_retry_timeout: retry_timeout,
-                ..
-            } = self.coordinator;
-
-            for (name, operations) in &self.operations {
-                validate_name(name)?;
-                check_size(name, operations)?;
-            }
-
-            if let Some(error) = self.error {
-                return Err(error.into());
-            }
-
-            let mut retry = Retry::new(CONFLICT_BACKOFF, system)
-                .full_jitter()
-                .limit(*retry_timeout);
-            loop {
-                let outcome = self.coordinator.commit(self.operations.clone()).await;
-
-                // A timeout that comes before the limit is that of a participant which is absent.
-                let is_transient = matches!(
-                    outcome,
-                    Err(TransactionError::Refused {
-                        reason: NoVoteReason::LockConflict,
-                        ..
-                    } | TransactionError::PrepareTimeout(_))
-                );
-                if !is_transient || retry.is_expired() {
-                    let mut outcomes = self.coordinator.outcomes.lock();
-                    match outcome {
-                        Ok(()) => outcomes.committed += 1,
-                        Err(TransactionError::Unknown) => outcomes.unknown += 1,
-                        Err(_) => outcomes.aborted += 1,
-                    }
-                    return outcome;
-                }
-
-                retry.wait().await;
-            }
-        })
-    }
-}
-
-/// Fails if `operations` could not be sent to another node, even if `participant` runs on this one.
-fn check_size(participant: &str, operations: &EncodedOperations) -> Result<(), CodecError> {
-    let size: usize = operations
-        .iter()
-        .map(|operation| LENGTH_PREFIX_SIZE + operation.len())
-        .sum();
-    if size <= MAX_OPERATIONS_SIZE {
-        return Ok(());
-    }
-
-    Err(CodecError::new(format!(
-        "the operations for participant {participant} take {size} bytes, but the limit is \
-         {MAX_OPERATIONS_SIZE}; store large data elsewhere and pass a reference"
-    )))
-}
-
 impl fmt::Debug for Coordinator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Coordinator")
@@ -408,17 +226,10 @@ impl fmt::Debug for Coordinator {
     }
 }
 
-impl fmt::Debug for Transaction<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Transaction")
-            .field(&self.operations.keys())
-            .finish()
-    }
-}
-
 /// A request to commit `operations` atomically.
 pub(super) struct CommitRequest {
     operations: BTreeMap<EndpointName, EncodedOperations>,
+    opening: Option<Opening>,
     reply: Reply<Result<(), CommitError<EndpointName>>>,
 }
 
@@ -439,6 +250,8 @@ pub(super) struct CoordinatorHost {
     store: DecisionStore,
     /// The callers that are waiting for an outcome, by request ID.
     waiters: BTreeMap<u64, Reply<Result<(), CommitError<EndpointName>>>>,
+    /// The openings of those whose transactions have an ID of the caller's.
+    openings: BTreeMap<u64, Opening>,
     last_request_id: u64,
     /// The callers that wait for the end of a drain. `None` unless one has begun.
     drain_waiters: Option<Vec<Reply<()>>>,
@@ -482,6 +295,7 @@ impl Recover for CoordinatorFactory {
             directory: EndpointDirectory::new(EndpointName::clone(&recovered.qualified_name)),
             store: recovered.store,
             waiters: BTreeMap::new(),
+            openings: BTreeMap::new(),
             last_request_id: 0,
             drain_waiters: None,
         };
@@ -551,7 +365,11 @@ impl Host for CoordinatorHost {
                 request.reply.send(Err(CommitError::Stopped));
                 None
             }
-            CoordinatorMsg::Commit(CommitRequest { operations, reply }) => {
+            CoordinatorMsg::Commit(CommitRequest {
+                operations,
+                opening,
+                reply,
+            }) => {
                 // The others would hold their locks while the transaction waits for that one.
                 if let Some(absent) = self.directory.find_absent(operations.keys()) {
                     reply.send(Err(CommitError::PrepareTimeout(absent)));
@@ -562,7 +380,13 @@ impl Host for CoordinatorHost {
                 let id = self.last_request_id;
                 self.waiters.insert(id, reply);
 
-                Some(CoordinatorInput::Begin { id, operations })
+                Some(match opening {
+                    Some(opening) => {
+                        self.openings.insert(id, opening);
+                        CoordinatorInput::BeginConditional { id, operations }
+                    }
+                    None => CoordinatorInput::Begin { id, operations },
+                })
             }
             CoordinatorMsg::Drain(reply) => {
                 if self.drain_waiters.is_none() {
@@ -589,7 +413,16 @@ impl Host for CoordinatorHost {
             CoordinatorOutput::Persist { seq, record, .. } => {
                 self.store.write(seq, record, ctx).await?;
             }
+            CoordinatorOutput::PersistConditional {
+                seq,
+                record,
+                request,
+            } => {
+                let opening = self.openings[&request];
+                self.store.write_conditional(seq, record, opening, ctx)?;
+            }
             CoordinatorOutput::Decided(id, outcome) => {
+                self.openings.remove(&id);
                 if let Some(reply) = self.waiters.remove(&id) {
                     reply.send(outcome);
                 }

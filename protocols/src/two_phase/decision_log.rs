@@ -24,6 +24,8 @@ use thiserror::Error;
 use super::TransactionId;
 use super::coordinator::{CoordinatorHost, CoordinatorMsg};
 use super::discovery::EndpointName;
+use super::request_table::{Opening, Refusal, RequestKey, RequestState, RequestTable};
+use super::requests::digest;
 use crate::host::{Driver, DriverMsg, Retry};
 use crate::journal::{
     CheckpointedLog, Journal, JournalError, WriteBatch, WriteCompleted, begin_epoch, cluster_id_of,
@@ -41,6 +43,8 @@ pub struct DecisionLog {
     /// The node of each participant whose resource is not shared.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     participant_nodes: BTreeMap<EndpointName, String>,
+    #[serde(default, skip_serializing_if = "RequestTable::is_unused")]
+    pub(super) requests: RequestTable,
 }
 
 /// The current epoch and log records of one coordinator in a [`DecisionLog`].
@@ -51,6 +55,9 @@ pub struct CoordinatorState {
     journal_id: u64,
     epoch: u64,
     log: CoordinatorLog<EndpointName>,
+    /// Only in the response to a command about a request ID: the state of that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) request: Option<RequestState>,
 }
 
 /// A command for the [`DecisionLog`].
@@ -71,6 +78,25 @@ pub enum DecisionLogCommand {
     BindParticipant(EndpointName, String),
     /// Makes new coordinators start above this epoch. The response is `None`.
     RaiseFirstEpoch(u64),
+    /// Opens a request ID for the operations with this hash and the named coordinator, unless it
+    /// has an outcome.
+    #[doc(hidden)]
+    OpenRequest(RequestKey, u64, EndpointName),
+    /// Like `Append` for the record that commits a transaction, which also settles its request ID.
+    /// If the opening has ended, the record is discarded, and the response says so.
+    #[doc(hidden)]
+    CommitRequest(EndpointName, u64, CoordinatorRecord<EndpointName>, Opening),
+    /// Ends an opening for the operations with this hash without a commit. The ID is unused again
+    /// unless there is a refusal.
+    #[doc(hidden)]
+    EndRequest(Opening, u64, Option<Refusal>),
+    /// Ends an abandoned opening for good. The response is `None`.
+    #[doc(hidden)]
+    AbortRequest(Opening),
+    /// Advances the time of the request IDs to this tick, with the given retention. The response is
+    /// `None`.
+    #[doc(hidden)]
+    Tick(u64, Duration),
 }
 
 /// A coordinator that has state in a [`DecisionLog`].
@@ -96,6 +122,43 @@ impl DecisionLog {
         state.log.decision(id).filter(is_final)
     }
 
+    fn is_in_epoch(&self, name: &EndpointName, epoch: u64) -> bool {
+        let state = self.coordinators.get(name);
+        state.is_some_and(|state| state.epoch == epoch)
+    }
+
+    pub(super) fn abandoned(&self, key: RequestKey) -> Option<Opening> {
+        self.requests
+            .abandoned(key, |name, epoch| self.is_in_epoch(name, epoch))
+    }
+
+    /// Appends `record` if `opening` lets its transaction commit. Returns `None` if the coordinator
+    /// is fenced.
+    fn commit_request(
+        &mut self,
+        name: &EndpointName,
+        epoch: u64,
+        record: &CoordinatorRecord<EndpointName>,
+        opening: Opening,
+    ) -> Option<RequestState> {
+        let coordinator = self.coordinators.get_mut(name);
+        let coordinator = coordinator.filter(|state| state.epoch == epoch)?;
+
+        let (CoordinatorRecord::Decision(id, ..) | CoordinatorRecord::End(id)) = record;
+        let transaction = digest([id.to_string().as_bytes()]);
+        let committed = RequestState::Committed(transaction);
+        if self.requests.settle(opening, committed.clone()) {
+            coordinator.log.apply(record);
+        }
+
+        // This command may be a repeat.
+        Some(if self.requests.is_committed_by(opening.key, transaction) {
+            committed
+        } else {
+            RequestState::Conflict
+        })
+    }
+
     pub(super) fn coordinators(&self) -> impl Iterator<Item = KnownCoordinator> {
         self.coordinators
             .iter()
@@ -115,6 +178,8 @@ impl StateMachine for DecisionLog {
         for state in self.coordinators.values_mut() {
             state.epoch = state.epoch.max(floor);
         }
+
+        self.requests.mark_restored();
     }
 
     fn apply(&mut self, command: DecisionLogCommand) -> Option<CoordinatorState> {
@@ -160,6 +225,40 @@ impl StateMachine for DecisionLog {
                 self.retired_epoch = self.retired_epoch.max(epoch);
                 None
             }
+            DecisionLogCommand::OpenRequest(key, content, name) => {
+                let epoch = self.coordinators.get(&name).map_or(0, |state| state.epoch);
+                let state = self.requests.open(key, content, (name, epoch));
+                Some(CoordinatorState::of_request(state))
+            }
+            DecisionLogCommand::CommitRequest(name, epoch, record, opening) => {
+                let state = self.commit_request(&name, epoch, &record, opening);
+                state.map(CoordinatorState::of_request)
+            }
+            DecisionLogCommand::EndRequest(opening, content, refusal) => {
+                let aborted = |refusal| RequestState::Aborted(Some(Box::new(refusal)));
+                let outcome = refusal.map_or(RequestState::Unused, aborted);
+                self.requests.settle(opening, outcome);
+
+                let state = self.requests.state(opening.key, content);
+                Some(CoordinatorState::of_request(state))
+            }
+            DecisionLogCommand::AbortRequest(opening) => {
+                self.requests.settle(opening, RequestState::Aborted(None));
+                None
+            }
+            DecisionLogCommand::Tick(next, retention) => {
+                self.requests.tick(next, retention);
+                None
+            }
+        }
+    }
+}
+
+impl CoordinatorState {
+    fn of_request(request: RequestState) -> Self {
+        Self {
+            request: Some(request),
+            ..Self::default()
         }
     }
 }
@@ -357,6 +456,40 @@ impl DecisionStore {
             }
         }
 
+        Ok(())
+    }
+
+    /// Starts writing the `record` that commits a transaction with a request ID. The coordinator
+    /// receives `Persisted(seq)`, or `Refused(seq)` if `opening` has ended.
+    pub(super) fn write_conditional(
+        &self,
+        seq: u64,
+        record: CoordinatorRecord<EndpointName>,
+        opening: Opening,
+        ctx: &mut Context<Driver<CoordinatorHost>>,
+    ) -> ActorResult {
+        let Self::Log { log, name, epoch } = self else {
+            unreachable!("only a replicated log opens request IDs");
+        };
+
+        let log = log.clone();
+        let name = EndpointName::clone(name);
+        let command =
+            DecisionLogCommand::CommitRequest(EndpointName::clone(&name), *epoch, record, opening);
+        let write = async move {
+            let response = propose_with_retry(&log, &command).await?;
+            Ok(match response.ok_or(CoordinatorFenced(name))?.request {
+                Some(RequestState::Committed(_)) => CoordinatorInput::Persisted(seq),
+                _ => CoordinatorInput::Refused(seq),
+            })
+        };
+
+        ctx.pipe_until_stop(write, |result| match result {
+            Ok(Ok(input)) => DriverMsg::Input(input),
+            Ok(Err(failure)) | Err(failure) => {
+                DriverMsg::Host(CoordinatorMsg::StoreFailed(failure))
+            }
+        })?;
         Ok(())
     }
 }

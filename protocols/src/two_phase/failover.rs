@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, select};
+use futures::future::{BoxFuture, join, select};
 use greenroom::supervision::RestartType;
 use greenroom::{ActorRef, Failure, System};
 use greenroom_protocols_core::two_phase::TwoPhaseConfig;
@@ -15,6 +15,7 @@ use super::coordinator::{CoordinatorFactory, CoordinatorHost};
 use super::decision_log::{DecisionBackend, DecisionLog, DecisionLogCommand};
 use super::discovery::{EndpointName, registered_names};
 use super::recovery_supervisor::Recover;
+use super::requests::expire_requests;
 use crate::actor_factory::once;
 use crate::host::DriverMsg;
 use crate::replicated_log::{KillOnDrop, ReplicatedLog};
@@ -52,7 +53,7 @@ struct Replacement {
 /// Nodes that come and go under new names would leave ever more replacements. Beyond 64, those that
 /// have run for an hour and delivered all their decisions are retired, oldest first.
 ///
-/// Returns when the local replica stops.
+/// The leader also expires the request IDs of transactions. Returns when the local replica stops.
 ///
 /// # Cancel safety
 ///
@@ -71,10 +72,23 @@ fn run_coordinator_failover_boxed<'a>(
     config: TwoPhaseConfig,
 ) -> BoxFuture<'a, ()> {
     Box::pin(async move {
-        while let Ok(leadership) = log.wait_for_leadership().await {
-            let failover = pin!(replace_lost_coordinators(system, log, &config));
-            select(pin!(leadership.lost()), failover).await;
-        }
+        let fail_over = async {
+            while let Ok(leadership) = log.wait_for_leadership().await {
+                let failover = pin!(replace_lost_coordinators(system, log, &config));
+                select(pin!(leadership.lost()), failover).await;
+            }
+        };
+
+        // If each lapse of the lease began the minute again, the IDs might never expire.
+        let retention = config.values().request_retention;
+        let expire = async {
+            while let Ok(leadership) = log.wait_for_leadership().await {
+                let expiry = pin!(expire_requests(log, retention));
+                select(pin!(leadership.lost_for(FAILOVER_TIMEOUT)), expiry).await;
+            }
+        };
+
+        join(fail_over, expire).await;
     })
 }
 

@@ -176,7 +176,12 @@ impl<P: ResourceManager> Participant<P> {
         let query = DriverMsg::query(|machine: &Machine<EndpointName, EncodedOperations>, now| {
             let in_doubt = machine.in_doubt().map(|transaction| InDoubt {
                 id: transaction.id.clone(),
-                other_participants: transaction.other_participants.iter().cloned().collect(),
+                // A sole participant that must not decide by itself finds the coordinator among
+                // them.
+                other_participants: (transaction.other_participants.iter())
+                    .filter(|other| **other != transaction.id.coordinator)
+                    .cloned()
+                    .collect(),
                 age: now.saturating_sub(transaction.since),
                 locks: Vec::new(),
             });

@@ -110,6 +110,7 @@ impl State {
                     let persisted = CoordinatorInput::Persisted(number);
                     self.coordinator.handle(Duration::ZERO, persisted);
                 }
+                CoordinatorOutput::PersistConditional { .. } => unreachable!("none is conditional"),
                 CoordinatorOutput::Decided(_, result) => self.client_result = Some(result.is_ok()),
             }
         }

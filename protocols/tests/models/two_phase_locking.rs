@@ -135,6 +135,7 @@ impl State {
                     log.apply(&record);
                     coordinator.handle(Duration::ZERO, CoordinatorInput::Persisted(seq));
                 }
+                CoordinatorOutput::PersistConditional { .. } => unreachable!("none is conditional"),
                 CoordinatorOutput::Decided(..) => {}
             }
         }

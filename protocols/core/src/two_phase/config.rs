@@ -17,6 +17,7 @@ pub struct TwoPhaseConfig {
     pub(crate) presumption: Presumption,
     pub(crate) max_in_flight: usize,
     pub(crate) max_coordinators: usize,
+    pub(crate) request_retention: Duration,
     pub(crate) first_epoch: u64,
 }
 
@@ -28,6 +29,7 @@ impl Default for TwoPhaseConfig {
             presumption: Presumption::Abort,
             max_in_flight: 5_000,
             max_coordinators: 100_000,
+            request_retention: Duration::from_hours(24),
             first_epoch: 0,
         }
     }
@@ -72,6 +74,13 @@ impl TwoPhaseConfig {
     /// again if it starts with another name or an empty journal. Default: 100,000.
     pub const fn max_coordinators(mut self, count: usize) -> Self {
         self.max_coordinators = count;
+        self
+    }
+
+    /// Sets for how long the outcome of a transaction with a request ID is kept at least. Give all
+    /// nodes the same value. Default: 24 hours.
+    pub const fn request_retention(mut self, retention: Duration) -> Self {
+        self.request_retention = retention;
         self
     }
 

@@ -21,6 +21,17 @@ pub enum CoordinatorInput<N: Ord, W> {
         /// The operation for each participant.
         operations: BTreeMap<N, W>,
     },
+    /// Like `Begin`, but the log may refuse the decision to commit, as it does if the caller's own
+    /// ID for the transaction is used up. Even a sole participant therefore only prepares.
+    BeginConditional {
+        /// The caller's request ID.
+        id: u64,
+        /// The operation for each participant.
+        operations: BTreeMap<N, W>,
+    },
+    /// The log has refused the [conditional record](CoordinatorOutput::PersistConditional) with
+    /// this sequence number, and will never accept it.
+    Refused(u64),
     /// A message was received from a participant.
     Received(N, Message<N, W>),
     /// The record with this sequence number is durable.
@@ -45,6 +56,16 @@ pub enum CoordinatorOutput<N: Ord, W> {
         record: CoordinatorRecord<N>,
         /// Whether the transaction waits for the record to be durable.
         is_forced: bool,
+    },
+    /// Append the record that commits a [conditional](CoordinatorInput::BeginConditional)
+    /// transaction, if its condition holds. Report `Persisted` or `Refused`.
+    PersistConditional {
+        /// The log record's sequence number.
+        seq: u64,
+        /// The record to append to the coordinator's log.
+        record: CoordinatorRecord<N>,
+        /// The ID of the request.
+        request: u64,
     },
     /// The result of the [`Begin`](CoordinatorInput::Begin) request with this ID. Under presumed
     /// abort, `Ok` means that all participants have committed, except any that did not acknowledge
@@ -79,6 +100,7 @@ struct Transaction<N: Ord, W> {
     /// The ID of the `Begin` request that awaits the transaction's result. `None` once it is
     /// answered, and after recovery.
     client: Option<u64>,
+    condition: Condition,
     participants: BTreeSet<N>,
     /// The participants that have not voted, each with its operation. Only the first was asked.
     missing_votes: BTreeMap<N, W>,
@@ -88,6 +110,21 @@ struct Transaction<N: Ord, W> {
     phase: Phase,
     /// The number of times the prepare request or the decision has been sent in the current phase.
     attempts: u32,
+}
+
+/// What a commit needs besides the votes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Condition {
+    None,
+    /// The consent of the log.
+    Log,
+}
+
+impl<N: Ord, W> Transaction<N, W> {
+    /// Returns whether a sole participant decides by itself (one-phase commit).
+    fn is_one_phase(&self) -> bool {
+        self.participants.len() == 1 && self.condition == Condition::None
+    }
 }
 
 /// The phase of a transaction at the coordinator.
@@ -136,6 +173,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
 
             let transaction = Transaction {
                 client: None,
+                condition: Condition::None,
                 participants: to_notify.clone(),
                 missing_votes: BTreeMap::new(),
                 to_notify,
@@ -177,7 +215,13 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         }
     }
 
-    fn begin(&mut self, now: Duration, client: u64, operations: BTreeMap<N, W>) {
+    fn begin(
+        &mut self,
+        now: Duration,
+        client: u64,
+        operations: BTreeMap<N, W>,
+        condition: Condition,
+    ) {
         if self.transactions.len() >= self.config.max_in_flight {
             self.outputs.push_back(CoordinatorOutput::Decided(
                 client,
@@ -194,18 +238,20 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         self.next_number += 1;
 
         let participants: BTreeSet<_> = operations.keys().cloned().collect();
-
-        // A sole participant decides by itself (one-phase commit), so no initial record is needed.
-        let needs_initial_record =
-            self.config.presumption == Presumption::Commit && participants.len() > 1;
         let transaction = Transaction {
             client: Some(client),
+            condition,
             participants: participants.clone(),
             missing_votes: operations,
             to_notify: BTreeSet::new(),
             phase: Phase::Initiating,
             attempts: 0,
         };
+
+        // A participant that decides by itself never asks for a presumed decision.
+        let needs_initial_record = self.config.presumption == Presumption::Commit
+            && !participants.is_empty()
+            && !transaction.is_one_phase();
 
         self.transactions.insert(id.clone(), transaction);
         if needs_initial_record {
@@ -303,6 +349,10 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
 
         let mut other_participants = transaction.participants.clone();
         other_participants.remove(&to);
+        if other_participants.is_empty() && !transaction.is_one_phase() {
+            // The log has a say, like one more participant.
+            other_participants.insert(self.local_id.clone());
+        }
 
         if now < deadline {
             let info = PrepareInfo {
@@ -355,8 +405,11 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
 
     /// Commits a transaction whose participants have all voted yes.
     fn commit(&mut self, id: &TransactionId<N>) {
-        let yes_voters = self.transactions[id].to_notify.clone();
-        if yes_voters.is_empty() {
+        let transaction = &self.transactions[id];
+        let yes_voters = transaction.to_notify.clone();
+        let request = transaction.client;
+        let request = request.filter(|_| transaction.condition == Condition::Log);
+        if yes_voters.is_empty() && request.is_none() {
             // Nothing was enlisted.
             self.finish(id, Ok(()));
             return;
@@ -371,7 +424,27 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
 
         self.timers.cancel(id);
         self.set_phase(id, Phase::Committing);
-        self.persist(record, Some(id));
+        let Some(request) = request else {
+            self.persist(record, Some(id));
+            return;
+        };
+
+        self.last_write_seq += 1;
+        let seq = self.last_write_seq;
+        self.awaiting_persist.insert(seq, id.clone());
+        self.outputs
+            .push_back(CoordinatorOutput::PersistConditional {
+                seq,
+                record,
+                request,
+            });
+    }
+
+    fn handle_refused(&mut self, now: Duration, seq: u64) {
+        if let Some(id) = self.awaiting_persist.remove(&seq) {
+            debug_assert_eq!(self.transactions[&id].condition, Condition::Log);
+            self.abort(now, &id, CommitError::ConditionFailed);
+        }
     }
 
     /// Continues the transaction that was waiting for record `seq`.
@@ -390,9 +463,11 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
                 self.set_phase(&id, Phase::Notifying(Decision::Commit));
 
                 self.send_pending(now, &id);
-                if presumption == Presumption::Commit {
+                match presumption {
                     // Under presumed commit, participants do not acknowledge a commit.
-                    self.finish(&id, Ok(()));
+                    Presumption::Commit => self.finish(&id, Ok(())),
+                    // A conditional transaction comes this far without any participant, too.
+                    Presumption::Abort => self.maybe_end(&id),
                 }
             }
             _ => {}
@@ -404,7 +479,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
 
         let mut is_one_phase = false;
         if let Some(transaction) = self.transactions.get_mut(id) {
-            is_one_phase = transaction.participants.len() == 1;
+            is_one_phase = transaction.is_one_phase();
             transaction.missing_votes.clear();
         }
 
@@ -432,7 +507,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
 
     fn abort_undecided(&mut self, now: Duration) {
         let undecided = self.transactions.iter().filter(|(_, transaction)| {
-            matches!(transaction.phase, Phase::Voting(_)) && transaction.participants.len() > 1
+            matches!(transaction.phase, Phase::Voting(_)) && !transaction.is_one_phase()
         });
         let undecided: Vec<_> = undecided.map(|(id, _)| id.clone()).collect();
 
@@ -506,6 +581,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
             // One-phase commit: the sole participant reports its decision.
             Message::Decision(id, decision) => {
                 if let Some(transaction) = self.transactions.get(&id)
+                    && transaction.condition == Condition::None
                     && transaction.participants.iter().eq([from])
                 {
                     let result = match decision {
@@ -529,7 +605,13 @@ impl<N: Ord + Clone, W: Clone> Machine for Coordinator<N, W> {
 
     fn handle(&mut self, now: Duration, input: CoordinatorInput<N, W>) {
         match input {
-            CoordinatorInput::Begin { id, operations } => self.begin(now, id, operations),
+            CoordinatorInput::Begin { id, operations } => {
+                self.begin(now, id, operations, Condition::None);
+            }
+            CoordinatorInput::BeginConditional { id, operations } => {
+                self.begin(now, id, operations, Condition::Log);
+            }
+            CoordinatorInput::Refused(seq) => self.handle_refused(now, seq),
             CoordinatorInput::AbortUndecided => self.abort_undecided(now),
             CoordinatorInput::Received(from, message) => self.handle_message(now, &from, message),
             CoordinatorInput::Persisted(seq) => self.handle_persisted(now, seq),

@@ -32,6 +32,7 @@
 //!             CoordinatorOutput::Send(participant, message) => { /* Send the message. */ }
 //!             CoordinatorOutput::Persist { record, .. } => { /* Append it to the log. */ }
 //!             CoordinatorOutput::Decided(id, result) => println!("{id} has ended: {result:?}"),
+//!             CoordinatorOutput::PersistConditional { .. } => unreachable!(),
 //!         }
 //!     }
 //! }

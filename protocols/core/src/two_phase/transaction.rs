@@ -63,6 +63,8 @@ pub enum CommitError<N: Ord> {
     PrepareTimeout(N),
     /// The coordinator has [aborted](super::CoordinatorInput::AbortUndecided) the transaction.
     Stopped,
+    /// The log has [refused](super::CoordinatorInput::Refused) the commit.
+    ConditionFailed,
     /// The outcome is unknown: this sole participant decides alone and did not respond.
     Unknown(N),
 }

@@ -70,6 +70,7 @@ fn cost(presumption: Presumption, votes: &[Vote]) -> (Decision, usize, usize) {
                     forced += usize::from(is_forced);
                     coordinator.handle(ms(0), CoordinatorInput::Persisted(seq));
                 }
+                CoordinatorOutput::PersistConditional { .. } => unreachable!("none is conditional"),
                 CoordinatorOutput::Decided(id, result) => {
                     let decision = result.map_or(Decision::Abort, |()| Decision::Commit);
                     assert_eq!((id, decided.replace(decision)), (7, None));

@@ -151,6 +151,9 @@ impl Peer {
                     Some(CoordinatorOutput::Persist { record, .. }) => {
                         self.persist(StoredRecord::Coordinator(record))
                     }
+                    Some(CoordinatorOutput::PersistConditional { .. }) => {
+                        unreachable!("none is conditional")
+                    }
                     Some(CoordinatorOutput::Decided(_, result)) => {
                         let event = Event::ClientReply(result.is_ok());
                         self.effects.push_back(Effect::Event(event));
