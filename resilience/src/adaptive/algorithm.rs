@@ -7,8 +7,11 @@
 //! is always a queue, and the published algorithms absorb its delay into the baseline, so the limit
 //! grows without bound. Here the baseline rises only while the limit is not holding calls back, or
 //! during a probe: one window in fifty, for which the limit is halved.
+//!
+//! Only the part of a rise that chance cannot explain counts as a queue.
 
 use super::config::{AdaptiveLimiterConfig, Algorithm};
+use super::latency::Latencies;
 
 /// Factor applied to the limit when calls fail or, with AIMD, exceed the latency threshold.
 pub(super) const BACKOFF_RATIO: f64 = 0.9;
@@ -22,11 +25,15 @@ const SMOOTHING: f64 = 0.2;
 /// Gradient2: weight of one window in the long-term moving average, which spans about 100 windows.
 const LONG_RTT_WEIGHT: f64 = 0.02;
 
+/// The number of standard errors by which a window's latency may be too high by chance.
+const CHANCE: f64 = 2.5;
+/// Likewise for the lowest latency of many windows.
+const RARE_CHANCE: f64 = 4.0;
+
 /// The latency and concurrency measurements of one sampling window.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct WindowSample {
-    /// Mean latency of the sampling window's calls, in seconds.
-    pub(super) latency: f64,
+    pub(super) latencies: Latencies,
     /// Whether the number of calls in flight reached the concurrency limit during the sampling
     /// window.
     pub(super) saturated: bool,
@@ -70,7 +77,7 @@ impl LimitEstimator {
     /// Returns the next concurrency limit, not yet clamped to the configured range.
     pub(super) fn next_limit(&mut self, limit: f64, sample: WindowSample) -> f64 {
         match self.config.algorithm {
-            Algorithm::Aimd => self.aimd(limit, sample.latency),
+            Algorithm::Aimd => self.aimd(limit, sample.latencies.mean()),
             Algorithm::Vegas => self.vegas(limit, sample),
             Algorithm::Gradient2 => self.gradient2(limit, sample),
         }
@@ -84,14 +91,17 @@ impl LimitEstimator {
     }
 
     fn vegas(&mut self, limit: f64, sample: WindowSample) -> f64 {
-        let latency = sample.latency;
+        let latency = sample.latencies.typical(-CHANCE);
         let base_latency = match self.base_latency {
-            Some(base_latency) if !sample.is_probe => base_latency.min(latency),
-            _ => latency,
+            _ if sample.is_probe => sample.latencies.typical(0.0),
+            base_latency => {
+                let at_most = sample.latencies.typical(RARE_CHANCE);
+                base_latency.map_or(at_most, |base_latency| base_latency.min(at_most))
+            }
         };
         self.base_latency = Some(base_latency);
 
-        let queued = limit * (1.0 - latency_ratio(base_latency, latency));
+        let queued = limit * (1.0 - base_latency / latency);
         let step = limit.log10().max(1.0);
         let alpha = 3.0 * step;
         let beta = 6.0 * step;
@@ -108,28 +118,21 @@ impl LimitEstimator {
     }
 
     fn gradient2(&mut self, limit: f64, sample: WindowSample) -> f64 {
-        let latency = sample.latency;
+        let latency = sample.latencies.typical(-CHANCE);
+        let measured = sample.latencies.typical(0.0);
         let base_latency = match self.base_latency {
-            None => latency,
-            Some(_) if sample.is_probe => latency,
+            // The first calls to finish are the fastest.
+            None => sample.latencies.typical(RARE_CHANCE),
+            Some(_) if sample.is_probe => measured,
             // Averaging in the latency of queued calls would inflate the baseline, and the limit
             // would grow without bound.
             Some(base_latency) if sample.saturated && latency > base_latency => base_latency,
-            Some(base_latency) => base_latency + LONG_RTT_WEIGHT * (latency - base_latency),
+            Some(base_latency) => base_latency * (measured / base_latency).powf(LONG_RTT_WEIGHT),
         };
         self.base_latency = Some(base_latency);
 
-        let gradient = (RTT_TOLERANCE * latency_ratio(base_latency, latency)).clamp(0.5, 1.0);
+        let gradient = (RTT_TOLERANCE * base_latency / latency).clamp(0.5, 1.0);
         let target = limit * gradient + QUEUE_SIZE;
         limit + SMOOTHING * (target - limit)
-    }
-}
-
-/// Returns `base_latency / latency`, or 1 (no queueing) if `latency` is zero.
-fn latency_ratio(base_latency: f64, latency: f64) -> f64 {
-    if latency > 0.0 {
-        base_latency / latency
-    } else {
-        1.0
     }
 }

@@ -61,8 +61,8 @@ impl AdaptiveLimiterConfig {
     /// latency, and keeps it between about `3 × log10(limit)` and `6 × log10(limit)`, or between 3
     /// and 6 for a limit below 10.
     ///
-    /// The limit grows only while at least half of it is in use. In one sampling window out of 50,
-    /// it is halved to measure the no-load latency.
+    /// The limit grows only while at least half of it is in use. While it is reached, it is
+    /// halved after every 50 sampling windows to measure the no-load latency.
     ///
     /// Based on Brakmo and Peterson, "TCP Vegas: End to End Congestion Avoidance on a Global
     /// Internet" (1995), with the thresholds of Netflix's concurrency-limits.
@@ -77,8 +77,8 @@ impl AdaptiveLimiterConfig {
     /// target: the current limit, scaled down by at most half if latency exceeds 1.5 times that
     /// average, plus a queue of 4 calls.
     ///
-    /// The limit grows only while at least half of it is in use. In one sampling window out of 50,
-    /// it is halved to measure the no-load latency.
+    /// The limit grows only while at least half of it is in use. While it is reached, it is
+    /// halved after every 50 sampling windows to measure the no-load latency.
     ///
     /// Based on Netflix's concurrency-limits, "Performance Under Load" (2018).
     #[must_use]

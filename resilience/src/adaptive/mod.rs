@@ -19,6 +19,7 @@
 
 mod algorithm;
 mod config;
+mod latency;
 mod limiter;
 mod state_machine;
 

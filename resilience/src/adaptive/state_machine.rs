@@ -6,14 +6,18 @@ use thiserror::Error;
 
 use super::algorithm::{BACKOFF_RATIO, LimitEstimator, WindowSample};
 use super::config::AdaptiveLimiterConfig;
+use super::latency::Latencies;
 use crate::classification::Classification;
 
 /// Minimum number of calls per window. With fewer, one slow call dominates the mean.
 const MIN_CALLS: u32 = 10;
 
-/// Number of windows between probes. A probe halves the limit for one window to measure the no-load
-/// latency. This costs 1% of throughput, and detects a change in the service within seconds.
+/// Least number of windows between probes. A probe halves a limit that holds calls back, to measure
+/// the no-load latency. This costs a few percent of throughput.
 const PROBE_INTERVAL_WINDOWS: u32 = 50;
+
+/// The relative error of the latency at which a probe ends. Its result stands until the next one.
+const PROBE_PRECISION: f64 = 0.1;
 
 /// Downstream queue utilization at which the concurrency limit decreases.
 const QUEUE_HIGH_WATERMARK: f64 = 0.8;
@@ -62,9 +66,7 @@ pub(super) struct AdaptiveLimiterCore {
     generation: u64,
     window: Option<Window>,
     windows_since_probe: u32,
-    /// The concurrency limit to restore after a probe, which lowers it to measure the no-load
-    /// latency. `None` if not probing.
-    limit_before_probe: Option<f64>,
+    probe: Option<Probe>,
     /// Earliest time at which `observe_queue_utilization` may lower the concurrency limit again.
     next_decrease_at: Duration,
     last_now: Duration,
@@ -74,9 +76,16 @@ pub(super) struct AdaptiveLimiterCore {
 #[derive(Debug, Clone, Copy)]
 struct Window {
     started_at: Duration,
-    calls: u32,
     failed: u32,
-    total_latency: Duration,
+    latencies: Latencies,
+}
+
+/// A window in which the limit is halved, to measure the no-load latency.
+#[derive(Debug, Clone, Copy)]
+struct Probe {
+    limit_before: f64,
+    /// How many more of its calls are not measured. The first ones to finish are the fastest.
+    calls_to_skip: usize,
 }
 
 impl AdaptiveLimiterCore {
@@ -94,7 +103,7 @@ impl AdaptiveLimiterCore {
             generation: 0,
             window: None,
             windows_since_probe: 0,
-            limit_before_probe: None,
+            probe: None,
             next_decrease_at: Duration::ZERO,
             last_now: Duration::ZERO,
         }
@@ -209,20 +218,24 @@ impl AdaptiveLimiterCore {
     }
 
     fn record_sample(&mut self, latency: Duration, failed: bool, now: Duration) {
+        if let Some(probe) = self.probe.as_mut().filter(|probe| probe.calls_to_skip > 0) {
+            probe.calls_to_skip -= 1;
+            return;
+        }
+
         let window = self.window.get_or_insert(Window {
             started_at: now,
-            calls: 0,
             failed: 0,
-            total_latency: Duration::ZERO,
+            latencies: Latencies::default(),
         });
-        window.calls = window.calls.saturating_add(1);
-        if failed {
-            window.failed += 1;
-        }
-        window.total_latency = window.total_latency.saturating_add(latency);
+        window.failed = window.failed.saturating_add(failed.into());
+        window.latencies.add(latency);
 
         let window = *window;
-        if window.calls >= MIN_CALLS && now - window.started_at >= self.config.window {
+        if window.latencies.count() >= MIN_CALLS
+            && now - window.started_at >= self.config.window
+            && (self.probe.is_none() || window.latencies.relative_error() <= PROBE_PRECISION)
+        {
             self.update_limit(window);
         }
     }
@@ -230,16 +243,15 @@ impl AdaptiveLimiterCore {
     fn update_limit(&mut self, window: Window) {
         let saturated = self.peak_in_flight >= self.limit();
         let is_utilized = self.peak_in_flight * 2 >= self.limit();
-        let is_probe = self.limit_before_probe.is_some();
+        let is_probe = self.probe.is_some();
         self.end_probe();
 
-        let calls = f64::from(window.calls);
-        let failure_rate = f64::from(window.failed) / calls;
+        let failure_rate = f64::from(window.failed) / f64::from(window.latencies.count());
         let next = if failure_rate > self.config.failure_rate {
             self.limit * BACKOFF_RATIO
         } else {
             let sample = WindowSample {
-                latency: window.total_latency.as_secs_f64() / calls,
+                latencies: window.latencies,
                 saturated,
                 is_probe,
             };
@@ -255,24 +267,26 @@ impl AdaptiveLimiterCore {
         };
         self.set_limit(next);
 
-        self.maybe_start_probe();
-    }
-
-    /// Counts a completed window and, every `PROBE_INTERVAL_WINDOWS` windows, halves the
-    /// concurrency limit for the next one to measure the no-load latency. AIMD never does this.
-    fn maybe_start_probe(&mut self) {
-        self.windows_since_probe += 1;
-        if self.windows_since_probe >= PROBE_INTERVAL_WINDOWS && self.estimator.needs_probing() {
-            self.windows_since_probe = 0;
-            let limit = self.limit;
-            self.set_limit(limit / 2.0);
-            self.limit_before_probe = Some(limit);
+        // While the limit holds no call back, a probe could only begin to reject some.
+        self.windows_since_probe = self.windows_since_probe.saturating_add(1);
+        let is_probe_due = self.windows_since_probe >= PROBE_INTERVAL_WINDOWS;
+        if is_probe_due && saturated && self.estimator.needs_probing() {
+            self.start_probe();
         }
     }
 
+    fn start_probe(&mut self) {
+        self.windows_since_probe = 0;
+        self.probe = Some(Probe {
+            limit_before: self.limit,
+            calls_to_skip: self.limit(),
+        });
+        self.set_limit(self.limit / 2.0);
+    }
+
     fn end_probe(&mut self) {
-        if let Some(limit) = self.limit_before_probe.take() {
-            self.limit = limit;
+        if let Some(probe) = self.probe.take() {
+            self.limit = probe.limit_before;
         }
     }
 

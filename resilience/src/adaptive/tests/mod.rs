@@ -2,6 +2,7 @@
 
 mod simulation;
 mod state;
+mod varying_latency;
 
 use std::time::Duration;
 
