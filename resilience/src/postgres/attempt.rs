@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
+use super::transaction::IsolationLevel;
 use crate::classification::Classification;
 use crate::logging;
 use crate::pipeline::MakeAttempt;
@@ -18,6 +19,8 @@ pub(super) enum Phase {
     /// `COMMIT` has not been sent, so the attempt has no effect if it stops.
     #[default]
     BeforeCommit,
+    /// The body has begun, and nothing keeps it from committing.
+    Unguarded,
     /// `COMMIT` may have been sent, and has not been answered.
     Committing,
     /// The transaction has ended, and the connection can run another.
@@ -53,6 +56,12 @@ impl Progress {
         *self.phase.lock() = phase;
     }
 
+    pub(super) fn start_body(&self, level: IsolationLevel) {
+        if !level.allows_guard() {
+            self.set(Phase::Unguarded);
+        }
+    }
+
     fn start_attempt(&self) {
         if self.classification() == Classification::Unknown {
             self.follows_unknown.store(true, Ordering::Relaxed);
@@ -70,7 +79,7 @@ impl Progress {
     pub(super) fn classification(&self) -> Classification {
         match self.phase() {
             Phase::BeforeCommit => Classification::Refused,
-            Phase::Committing => Classification::Unknown,
+            Phase::Unguarded | Phase::Committing => Classification::Unknown,
             Phase::Ended(classification) | Phase::Unusable(classification) => classification,
             // This says nothing about the health of the server.
             Phase::Lost => Classification::Ignored,
@@ -123,7 +132,7 @@ where
             // Even an idempotent transaction is only safe to repeat as a whole.
             Phase::Lost => false,
             Phase::Unusable(_) => self.source == ConnectionSource::Pool,
-            Phase::BeforeCommit | Phase::Committing | Phase::Ended(_) => true,
+            Phase::BeforeCommit | Phase::Unguarded | Phase::Committing | Phase::Ended(_) => true,
         }
     }
 

@@ -7,7 +7,7 @@ use tokio_postgres::Error;
 use super::attempt::{BoxFuture, ConnectionSource, Phase, Progress};
 use super::cancel::Canceler;
 use super::error_chain::AsError;
-use super::open_transaction::{MARK, OpenTransaction, finish, prepare};
+use super::open_transaction::{OpenTransaction, finish, mark, prepare};
 use super::tokio_postgres_transaction::first_value;
 use super::transaction::TransactionBuilder;
 use super::transaction_body::{self, TransactionBody};
@@ -70,7 +70,7 @@ impl TransactionBuilder<'_> {
     {
         async move {
             let progress = &Progress::default();
-            let level = self.isolation_level.into();
+            let level = self.isolation_level;
             let canceler = &self.canceler;
             let call = self.run(progress, ConnectionSource::Pool, move || {
                 let body = body.clone();
@@ -82,14 +82,15 @@ impl TransactionBuilder<'_> {
                         canceler,
                     };
                     let client = guard.object.insert(pool.get().await?);
-                    let begin = client.build_transaction().isolation_level(level);
+                    let begin = client.build_transaction().isolation_level(level.into());
 
                     // `NOT DEFERRABLE` fails if the previous user left a transaction open, which
                     // this one would otherwise join and commit.
                     let mut transaction = begin.deferrable(false).start().await?;
                     guard.has_begun = true;
-                    prepare::<Error>(&mut transaction, MARK).await?;
+                    prepare::<Error>(&mut transaction, &mark(level)).await?;
 
+                    progress.start_body(level);
                     let result = transaction_body::call(body, &mut transaction).await;
                     finish::<Error, _, _, _>(transaction, result, progress).await
                 })
@@ -128,7 +129,7 @@ impl Drop for ObjectGuard<'_> {
 
         // Canceling a `COMMIT` that waits for a synchronous standby would commit it unreplicated.
         if self.has_begun
-            && phase == Phase::BeforeCommit
+            && matches!(phase, Phase::BeforeCommit | Phase::Unguarded)
             && let Ok(runtime) = Handle::try_current()
         {
             let cancel = self.canceler.cancel_if_busy(&client);

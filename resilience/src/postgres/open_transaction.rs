@@ -6,8 +6,14 @@
 //! So the body runs inside a savepoint, which exists exactly as long as the transaction. A setting
 //! could not replace it, because a failed transaction answers no query.
 //!
-//! Nothing here outlives the transaction, which PgBouncer requires. Nothing takes a snapshot
-//! either, so a body that starts with `LOCK TABLE` sees what was committed while it waited.
+//! After a timeout or a lost connection, nobody can look for the savepoint. So a cursor keeps the
+//! body from committing: a commit must run its query, which fails, unless it has been closed.
+//!
+//! That takes the snapshot. At repeatable read, a body that starts with `LOCK TABLE` must see what
+//! was committed while it waited, so there is no cursor, and such an attempt has an unknown
+//! outcome.
+//!
+//! Nothing here outlives the transaction, which PgBouncer requires.
 
 use std::error::Error;
 use std::time::Duration;
@@ -15,11 +21,16 @@ use std::time::Duration;
 use super::attempt::{BoxFuture, Phase, Progress};
 use super::error_chain::{AsError, find_sqlstate};
 use super::sqlstate;
+use super::transaction::IsolationLevel;
 use crate::classification::Classification;
 use crate::deadline::Deadline;
 
+/// The statement that makes a `COMMIT` fail, with an error that says why.
+const GUARD: &str = "DECLARE greenroom_guard CURSOR WITH HOLD FOR \
+                     SELECT current_setting('the body of a transaction must not run COMMIT')";
+
 /// The statement that marks the transaction before the body runs.
-pub(super) const MARK: &str = "SAVEPOINT greenroom_transaction";
+const MARK: &str = "SAVEPOINT greenroom_transaction";
 
 /// The statement that undoes the body. It fails if the marked transaction has ended.
 pub(super) const UNDO: &str = "ROLLBACK TO SAVEPOINT greenroom_transaction";
@@ -41,6 +52,15 @@ pub(super) trait OpenTransaction<'a, D>: Send {
     fn commit(self) -> BoxFuture<'a, Result<(), D>>;
 
     fn rollback(self) -> BoxFuture<'a, Result<(), D>>;
+}
+
+/// Returns the statements that run before a body at the isolation level `level`.
+pub(super) fn mark(level: IsolationLevel) -> String {
+    if level.allows_guard() {
+        format!("{GUARD}; {MARK}")
+    } else {
+        MARK.to_owned()
+    }
 }
 
 /// Runs `mark`, which must leave `transaction` inside the savepoint of [`MARK`]. In the same round
@@ -104,9 +124,16 @@ where
     E: AsError<M> + From<D> + Send + 'a,
 {
     Box::pin(async move {
+        let is_guarded = progress.phase() != Phase::Unguarded;
+        let check = if is_guarded {
+            &format!("{CHECK}; CLOSE greenroom_guard")
+        } else {
+            CHECK
+        };
+
         let (phase, error) = match result {
             Err(error) => (phase_after(error.as_error()), error),
-            Ok(value) => match transaction.run(CHECK).await {
+            Ok(value) => match transaction.run(check).await {
                 Err(error) => (phase_after(&error), error.into()),
                 Ok(_) => {
                     commit(transaction, progress).await?;
@@ -117,6 +144,7 @@ where
 
         let phase = match (roll_back(transaction).await, phase) {
             (Rollback::TooLate, _) => Phase::Lost,
+            (Rollback::Disconnected, _) if !is_guarded => Phase::Unusable(Classification::Unknown),
             // `COMMIT` was never sent, so the outcome is known.
             (Rollback::Disconnected, _) | (Rollback::Done, Some(Phase::Unusable(_))) => {
                 Phase::Unusable(Classification::Refused)

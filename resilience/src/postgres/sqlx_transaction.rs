@@ -7,7 +7,7 @@ use sqlx::{
 
 use super::attempt::{BoxFuture, ConnectionSource, Phase, Progress};
 use super::error_chain::{AsError, find_sqlstate};
-use super::open_transaction::{MARK, OpenTransaction, UNDO, finish, prepare};
+use super::open_transaction::{OpenTransaction, UNDO, finish, mark, prepare};
 use super::transaction::{IsolationLevel, TransactionBuilder};
 use super::transaction_body::{self, TransactionBody};
 use crate::classification::Classification;
@@ -93,6 +93,7 @@ impl TransactionBuilder<'_> {
                     };
                     let mut open = guard.begin(level).await?;
 
+                    progress.start_body(level);
                     let result = {
                         let watched = LossGuard {
                             connection: &mut open.transaction,
@@ -140,6 +141,7 @@ impl ConnectionGuard<'_> {
         &mut self,
         level: IsolationLevel,
     ) -> BoxFuture<'_, Result<SqlxTransaction<'_>, Error>> {
+        let mark = format!("{}; {WATCH_CONNECTION}", mark(level));
         let level = match level {
             IsolationLevel::ReadCommitted => "READ COMMITTED",
             IsolationLevel::RepeatableRead => "REPEATABLE READ",
@@ -156,7 +158,6 @@ impl ConnectionGuard<'_> {
                 has_skipped_statement: &mut self.has_skipped_statement,
             };
 
-            let mark = format!("{MARK}; {WATCH_CONNECTION}");
             if let Err(error) = prepare(&mut open, &mark).await {
                 if !find_sqlstate(&error).is_some_and(|code| CANNOT_WATCH.contains(&code)) {
                     return Err(error);

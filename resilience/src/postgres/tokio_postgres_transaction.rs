@@ -6,7 +6,7 @@ use tokio_postgres::{Client, Error, SimpleQueryMessage, Transaction};
 
 use super::attempt::{BoxFuture, ConnectionSource, Phase, Progress};
 use super::error_chain::AsError;
-use super::open_transaction::{MARK, OpenTransaction, finish, prepare};
+use super::open_transaction::{OpenTransaction, finish, mark, prepare};
 use super::transaction::{IsolationLevel, TransactionBuilder};
 use super::transaction_body::{self, TransactionBody};
 use crate::classification::Classification;
@@ -70,7 +70,7 @@ impl TransactionBuilder<'_> {
             // The mutex lends the client to one attempt after another. It is never contended.
             let client = &Mutex::new(client);
             let progress = &Progress::default();
-            let level = self.isolation_level.into();
+            let level = self.isolation_level;
             let call = self.run(progress, ConnectionSource::Client, move || {
                 let body = body.clone();
                 Box::pin(async move {
@@ -87,6 +87,7 @@ impl TransactionBuilder<'_> {
                         }
                     })?;
 
+                    progress.start_body(level);
                     let result = transaction_body::call(body, &mut transaction).await;
                     finish(transaction, result, progress).await
                 })
@@ -99,15 +100,15 @@ impl TransactionBuilder<'_> {
 
 fn begin(
     client: &mut Client,
-    level: tokio_postgres::IsolationLevel,
+    level: IsolationLevel,
 ) -> BoxFuture<'_, Result<Transaction<'_>, Error>> {
     Box::pin(async move {
         // `NOT DEFERRABLE` fails if the caller left a transaction open, which this one would
         // otherwise join and commit.
-        let builder = client.build_transaction().isolation_level(level);
+        let builder = client.build_transaction().isolation_level(level.into());
         let mut transaction = builder.deferrable(false).start().await?;
 
-        prepare(&mut transaction, MARK).await?;
+        prepare(&mut transaction, &mark(level)).await?;
         Ok(transaction)
     })
 }

@@ -17,6 +17,13 @@ pub enum IsolationLevel {
     Serializable,
 }
 
+impl IsolationLevel {
+    /// Returns whether a cursor may keep the body from committing, although it takes the snapshot.
+    pub(super) const fn allows_guard(self) -> bool {
+        !matches!(self, Self::RepeatableRead)
+    }
+}
+
 /// A builder for a transaction that a pipeline retries as a whole. Created by
 /// [`Pipeline::transaction`].
 ///

@@ -42,9 +42,9 @@ async fn assert_lost(db: &Database, kind: Kind, script: &[Step], orders: i64) ->
 async fn assert_lost_to_sql(db: &Database) -> Result<()> {
     // Each statement, and how many of the rows before and after it commit.
     let endings = [
-        ("COMMIT", 2),
+        ("COMMIT", 0),
         ("ROLLBACK", 1),
-        ("COMMIT AND CHAIN", 1),
+        ("COMMIT AND CHAIN", 0),
         ("ROLLBACK; BEGIN", 0),
     ];
 

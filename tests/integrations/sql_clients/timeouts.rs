@@ -7,14 +7,16 @@ use anyhow::Result;
 use deadpool_postgres::{Manager, Pool};
 use futures::FutureExt;
 use greenroom::resilience::pipeline::{CallError, CallOptions, RejectReason};
-use greenroom::resilience::postgres::IsolationLevel::ReadCommitted;
+use greenroom::resilience::postgres::IsolationLevel::{
+    ReadCommitted, RepeatableRead, Serializable,
+};
 use greenroom::resilience::{HedgeConfig, Outcome, Pipeline, RateLimiterConfig};
 use tokio::time::{advance, pause, resume, sleep, timeout};
 use tokio_postgres::config::SslMode;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::database::{Database, PATIENCE, is_open, pipeline, start_server};
-use crate::driver::Step::Sql;
+use crate::driver::Step::{Sql, Swallow};
 use crate::driver::{ALL, Driver, INSERT, Kind, POOLS, Step};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(100);
@@ -49,6 +51,41 @@ async fn timeout_before_commit_stops_the_statement_and_is_retried() -> Result<()
 
         db.wait_for_sessions(0, "state <> 'idle'").await?;
         assert_eq!(db.orders().await?, 1, "{kind:?}");
+    }
+
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn commit_in_a_body_that_times_out_takes_no_effect_or_is_unknown_and_not_repeated()
+-> Result<()> {
+    // The level, how many orders are committed, and the outcome.
+    let levels = [
+        (ReadCommitted, 0, Outcome::Refused),
+        (Serializable, 0, Outcome::Refused),
+        (RepeatableRead, 1, Outcome::Unknown),
+    ];
+
+    for kind in ALL {
+        for (level, orders, outcome) in levels {
+            let db = Database::new().await?;
+            let pipeline = pipeline().build()?;
+            let transaction = pipeline
+                .transaction(level)
+                .options(CallOptions::new().timeout(TIMEOUT));
+
+            let mut driver = Driver::new(kind, &db).await?;
+            let run = driver.run(&db, transaction, &[&[INSERT, Swallow("COMMIT"), SLEEP]]);
+            let (run, ()) = tokio::join!(run, expire_when(&db, SLEEPING));
+
+            assert_eq!(
+                (run.error().outcome(), run.bodies),
+                (outcome, 1),
+                "{kind:?}, {level:?}"
+            );
+            assert_eq!(db.orders().await?, orders, "{kind:?}, {level:?}");
+        }
     }
 
     Ok(())
