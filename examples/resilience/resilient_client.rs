@@ -80,7 +80,7 @@ fn pipeline() -> Result<Pipeline, BoxError> {
 
     let pipeline = Pipeline::builder("stock")
         .timeout(ms(900))
-        .retry(RetryConfig::exponential(ms(20)..=ms(200)).max_retry_after(ms(50)))
+        .retry(RetryConfig::exponential(ms(20)..=ms(200)))
         .circuit_breaker(breaker)
         .bulkhead(BulkheadConfig::max_concurrent_calls(CALLERS))
         .attempt_timeout(ms(250))

@@ -141,11 +141,8 @@ impl RetryConfig {
         self
     }
 
-    /// Sets the cap on a server's `Retry-After`. Longer values are reduced to `max`, and a `max` of
-    /// zero ignores `Retry-After`. Default: 30 s.
-    ///
-    /// A rejection by the call's own pipeline is not retried at all if its retry-after time exceeds
-    /// `max`, because an earlier retry would be rejected again.
+    /// Sets the longest `Retry-After` that a call waits for. After a longer one, from the server or
+    /// from the call's own pipeline, it gives up at once. Default: 30 s.
     pub const fn max_retry_after(mut self, max: Duration) -> Self {
         self.max_retry_after = max;
         self

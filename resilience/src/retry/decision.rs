@@ -63,6 +63,13 @@ impl FailedAttempt {
         }
     }
 
+    /// Returns whether the server's `retry_after` is the whole delay.
+    const fn skips_backoff(&self) -> bool {
+        self.retry_after_replaces_backoff
+            && self.retry_after.is_some()
+            && !self.rejected_by_pipeline
+    }
+
     fn fits_deadline(&self, delay: Duration) -> bool {
         self.remaining.is_none_or(|remaining| delay < remaining)
     }
@@ -93,6 +100,9 @@ pub enum GiveUpReason {
     /// retry-after time that ends before it and does not exceed
     /// [`max_retry_after`](RetryConfig::max_retry_after).
     RejectedByPipeline,
+    /// The service asked for a delay that exceeds
+    /// [`max_retry_after`](RetryConfig::max_retry_after).
+    RetryAfterTooLong,
     /// The call has used all of its [`max_attempts`](RetryConfig::max_attempts).
     AttemptsExhausted,
     /// The retry would start at or after [`max_elapsed`](RetryConfig::max_elapsed).
@@ -110,6 +120,7 @@ impl fmt::Display for GiveUpReason {
         f.pad(match self {
             Self::NotRetryable => "not safe to retry",
             Self::RejectedByPipeline => "rejected by the pipeline",
+            Self::RetryAfterTooLong => "requested delay too long",
             Self::AttemptsExhausted => "attempts exhausted",
             Self::MaxElapsedExceeded => "maximum elapsed time exceeded",
             Self::DeadlineTooNear => "deadline expires before the next attempt",
@@ -119,32 +130,21 @@ impl fmt::Display for GiveUpReason {
 }
 
 impl RetryConfig {
-    /// Returns whether the server's `retry_after` is the whole delay. A `max_retry_after` of zero
-    /// ignores the server, so the backoff applies.
-    const fn skips_backoff(&self, failed: &FailedAttempt) -> bool {
-        failed.retry_after_replaces_backoff
-            && failed.retry_after.is_some()
-            && !failed.rejected_by_pipeline
-            && !self.max_retry_after.is_zero()
-    }
-
-    /// Returns the delay that `retry_after` requires before a retry. A server's value is capped at
-    /// `max_retry_after`, and is zero if absent.
-    ///
-    /// For a rejection by the call's own pipeline, returns `None` (do not retry) unless the call
-    /// has a deadline and `retry_after` is set, ends before it and is within `max_retry_after`.
-    fn min_delay(&self, failed: &FailedAttempt) -> Option<Duration> {
+    /// Returns the delay that `retry_after` requires before a retry, or why there is no retry. It
+    /// is never shortened, because an earlier retry would be refused again.
+    fn min_delay(&self, failed: &FailedAttempt) -> Result<Duration, GiveUpReason> {
+        let is_acceptable = |delay: &Duration| *delay <= self.max_retry_after;
         if !failed.rejected_by_pipeline {
-            let requested = failed.retry_after.unwrap_or_default();
-            return Some(requested.min(self.max_retry_after));
+            let requested = Some(failed.retry_after.unwrap_or_default());
+            return requested
+                .filter(is_acceptable)
+                .ok_or(GiveUpReason::RetryAfterTooLong);
         }
 
         // A caller without a deadline has not opted in to waiting for the pipeline.
-        let remaining = failed.remaining?;
-
-        // Do not cap the delay, because the pipeline would reject an earlier retry.
-        let requested = failed.retry_after?;
-        (requested <= self.max_retry_after && requested < remaining).then_some(requested)
+        let is_in_time = |delay: &Duration| failed.remaining.is_some_and(|left| *delay < left);
+        let requested = failed.retry_after.filter(is_acceptable).filter(is_in_time);
+        requested.ok_or(GiveUpReason::RejectedByPipeline)
     }
 }
 
@@ -163,8 +163,7 @@ impl RetryConfig {
     ///
     /// The delay is the backoff delay, sampled with `rng`, plus the attempt's `retry_after`. Adding
     /// the two, instead of taking the larger, keeps clients that received the same `Retry-After`
-    /// from retrying at once. A server's `Retry-After` is first capped at
-    /// [`max_retry_after`](RetryConfig::max_retry_after). With
+    /// from retrying at once. With
     /// [`retry_after_replaces_backoff`](FailedAttempt::retry_after_replaces_backoff), it is the
     /// whole delay.
     ///
@@ -187,15 +186,16 @@ impl RetryConfig {
             return Decision::GiveUp(GiveUpReason::NotRetryable);
         }
 
-        let Some(min_delay) = self.min_delay(failed) else {
-            return Decision::GiveUp(GiveUpReason::RejectedByPipeline);
+        let min_delay = match self.min_delay(failed) {
+            Ok(delay) => delay,
+            Err(reason) => return Decision::GiveUp(reason),
         };
 
         if failed.number >= self.max_attempts {
             return Decision::GiveUp(GiveUpReason::AttemptsExhausted);
         }
 
-        let delay = if self.skips_backoff(failed) {
+        let delay = if failed.skips_backoff() {
             min_delay
         } else {
             let retries = failed.number.saturating_sub(1);
@@ -236,9 +236,10 @@ mod tests {
     const DELAY: Duration = Duration::from_millis(100);
 
     /// All reasons, in order of precedence.
-    const REASONS: [GiveUpReason; 6] = [
+    const REASONS: [GiveUpReason; 7] = [
         GiveUpReason::NotRetryable,
         GiveUpReason::RejectedByPipeline,
+        GiveUpReason::RetryAfterTooLong,
         GiveUpReason::AttemptsExhausted,
         GiveUpReason::MaxElapsedExceeded,
         GiveUpReason::DeadlineTooNear,
@@ -272,9 +273,6 @@ mod tests {
         };
         assert_eq!(decide(&retry(), pushback), retry_in(ms(7)));
 
-        let ignoring = retry().max_retry_after(Duration::ZERO);
-        assert_eq!(decide(&ignoring, pushback), retry_in(DELAY));
-
         let without_delay = FailedAttempt {
             retry_after: None,
             ..pushback
@@ -303,6 +301,7 @@ mod tests {
                 match reason {
                     GiveUpReason::NotRetryable => failed.outcome = Outcome::Unknown,
                     GiveUpReason::RejectedByPipeline => failed.rejected_by_pipeline = true,
+                    GiveUpReason::RetryAfterTooLong => failed.retry_after = Some(ms(30_001)),
                     GiveUpReason::AttemptsExhausted => failed.number = 3,
                     GiveUpReason::MaxElapsedExceeded => failed.elapsed = ms(900),
                     GiveUpReason::DeadlineTooNear => failed.remaining = Some(DELAY),
@@ -405,13 +404,7 @@ mod tests {
     #[test]
     fn retry_after_is_added_to_delay_up_to_max() {
         let retry = retry().max_retry_after(ms(2_000));
-        let table = [
-            (0, 100),
-            (1, 101),
-            (1_500, 1_600),
-            (2_000, 2_100),
-            (9_999, 2_100),
-        ];
+        let table = [(0, 100), (1, 101), (1_500, 1_600), (2_000, 2_100)];
 
         for (requested, delay) in table {
             let failed = FailedAttempt {

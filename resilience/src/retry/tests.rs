@@ -179,7 +179,7 @@ proptest! {
             let start = failed.elapsed.saturating_add(delay);
             prop_assert!(retry.max_elapsed.is_none_or(|max| start < max));
             let requested = failed.retry_after.unwrap_or_default();
-            prop_assert!(delay >= requested.min(retry.max_retry_after));
+            prop_assert!(delay >= requested);
             prop_assert!(failed.outcome != Outcome::Done);
             prop_assert!(failed.outcome == Outcome::Refused || failed.idempotent);
             if failed.rejected_by_pipeline {

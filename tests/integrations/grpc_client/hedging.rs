@@ -143,7 +143,7 @@ async fn pushback_prevents_further_hedged_attempts() {
 #[tokio::test]
 async fn retry_waits_for_the_pushback_of_any_hedged_attempt() {
     let mut server = Server::start();
-    let retry = retry(Duration::from_millis(1)).max_retry_after(MINUTE);
+    let retry = retry(Duration::from_millis(1)).max_retry_after(10 * MINUTE);
     let pipeline = Pipeline::builder("echo").retry(retry).idempotent();
     let pipeline = pipeline.hedge(HedgeConfig::delay(MINUTE)).build().unwrap();
     let _call = unary(&client(&pipeline, server.address), message("a"));
@@ -157,7 +157,7 @@ async fn retry_waits_for_the_pushback_of_any_hedged_attempt() {
 
     let event = within(events.recv()).await.unwrap();
     assert!(
-        matches!(event.kind, EventKind::Retried { delay: MINUTE, .. }),
+        matches!(event.kind, EventKind::Retried { delay, .. } if delay > 9 * MINUTE),
         "{event:?}"
     );
 }
