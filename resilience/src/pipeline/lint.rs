@@ -78,6 +78,16 @@ pub enum Lint {
         /// The maximum number of attempts that a call can make with one rate limit permit.
         max_attempts: u32,
     },
+    /// Calls that have their rate limit permits can pile up in the bulkhead's queue, and then start
+    /// faster than the limit allows. Add the rate limit after the bulkhead.
+    #[error(
+        "rate_limit: up to {max_queued} calls that wait in the bulkhead can start at once; add it \
+         after bulkhead"
+    )]
+    QueueBypassesRateLimit {
+        /// The size of the bulkhead's queue.
+        max_queued: usize,
+    },
     /// Calls time out before they reach the circuit breaker's slow-call threshold.
     #[error(
         "circuit_breaker: slow-call threshold of {threshold:?} is not below the {policy} \
@@ -207,6 +217,7 @@ impl LintContext<'_> {
                     let max_attempts = retry.attempt_limit();
                     warnings.push(Lint::RetriesBypassRateLimit { max_attempts });
                 }
+                warnings.extend(self.specs[index..].iter().find_map(lint_later_queue));
             }
             PolicySpec::Breaker(breaker) => {
                 if let Some(threshold) = breaker.slow_call_threshold()
@@ -344,6 +355,15 @@ impl LintContext<'_> {
             .flat_map(RetryConfig::max_delays)
             .fold(Duration::ZERO, Duration::saturating_add)
     }
+}
+
+fn lint_later_queue(spec: &PolicySpec) -> Option<Lint> {
+    let PolicySpec::Bulkhead(bulkhead) = spec else {
+        return None;
+    };
+
+    let (_, max_queued) = bulkhead.limits();
+    (max_queued > 0).then_some(Lint::QueueBypassesRateLimit { max_queued })
 }
 
 fn lint_max_elapsed(retry: &RetryConfig) -> Option<Lint> {

@@ -31,12 +31,12 @@ fn valid_policies_produce_no_lints() {
         .timeout(ms(2_000))
         .retry(retry())
         .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5).slow_calls(ms(399), 0.5))
-        .rate_limit(RateLimiterConfig::per_second(10).max_wait(ms(1_999)))
         .bulkhead(
             BulkheadConfig::max_concurrent_calls(1)
                 .max_queued(1)
                 .max_wait(ms(1_999)),
         )
+        .rate_limit(RateLimiterConfig::per_second(10).max_wait(ms(1_999)))
         .attempt_timeout(ms(400));
     assert_eq!(lints(all), [""; 0]);
     assert_eq!(lints(builder()), [""; 0]);
@@ -91,10 +91,10 @@ fn lints_max_wait_exceeding_timeout() {
     let call = || builder().timeout(ms(100));
     let limit = RateLimiterConfig::per_second(10).max_wait(ms(150));
     assert_eq!(
-        lints(call().rate_limit(limit).bulkhead(bulkhead(ms(100)))),
+        lints(call().bulkhead(bulkhead(ms(100))).rate_limit(limit)),
         [
-            "rate_limit: a max_wait of 150ms uses up the timeout of 100ms",
             "bulkhead: a max_wait of 100ms uses up the timeout of 100ms",
+            "rate_limit: a max_wait of 150ms uses up the timeout of 100ms",
         ]
     );
 
@@ -224,4 +224,21 @@ fn lints_window_that_cannot_reach_min_calls() {
     let bucket = |burst| RateLimiterConfig::per_second(1).burst(burst);
     assert_eq!(behind_limit(bucket(6)), expected);
     assert_eq!(behind_limit(bucket(10)), [""; 0]);
+}
+
+#[test]
+fn rate_limit_before_a_queue_is_reported() {
+    let rate = RateLimiterConfig::per_second(10);
+    let unqueued = BulkheadConfig::max_concurrent_calls(4);
+    let queued = unqueued.clone().max_queued(200).max_wait(ms(100));
+    let lints = |builder: PipelineBuilder| builder.build().unwrap().lints();
+    let limited = Pipeline::builder("shop").rate_limit(rate.clone());
+
+    let expected = Lint::QueueBypassesRateLimit { max_queued: 200 };
+    assert_eq!(lints(limited.clone().bulkhead(queued.clone())), [expected]);
+    assert_eq!(lints(limited.bulkhead(unqueued)), []);
+    assert_eq!(
+        lints(Pipeline::builder("shop").bulkhead(queued).rate_limit(rate)),
+        []
+    );
 }

@@ -40,16 +40,16 @@ fn builder_with_every_option() -> PipelineBuilder {
         .timeout(secs(2))
         .retry(retry)
         .circuit_breaker(breaker)
-        .rate_limit(
-            RateLimiterConfig::per(100, secs(60))
-                .burst(20)
-                .max_wait(ms(50)),
-        )
         .bulkhead(
             BulkheadConfig::max_concurrent_calls(64)
                 .max_queued(128)
                 .max_wait(ms(50))
                 .lifo(),
+        )
+        .rate_limit(
+            RateLimiterConfig::per(100, secs(60))
+                .burst(20)
+                .max_wait(ms(50)),
         )
         .attempt_timeout(ms(400))
         .idempotent()
@@ -121,8 +121,8 @@ fn omitted_settings_match_builder_defaults() {
         .non_idempotent()
         .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
         .throttle(ThrottleConfig::default())
-        .rate_limit(RateLimiterConfig::per_second(5))
         .bulkhead(BulkheadConfig::max_concurrent_calls(5))
+        .rate_limit(RateLimiterConfig::per_second(5))
         .adaptive_concurrency(AdaptiveLimiterConfig::vegas());
     assert_eq!(parse_shop(text), expected);
     assert_eq!(parse_shop("[instances.shop]"), shop_builder());
