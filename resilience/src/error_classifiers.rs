@@ -70,20 +70,24 @@ impl ErrorClassifiers {
         copy
     }
 
-    /// Classifies `error`, whose type is called `error_name`. An error without a classifier has an
-    /// unknown outcome.
-    pub(crate) fn classify(&self, error: &dyn Any, error_name: &'static str) -> Classification {
+    /// Classifies `error`, or returns `None` if its type has no classifier.
+    pub(crate) fn look_up(&self, error: &dyn Any) -> Option<Classification> {
         let entries = self.0.entries.load();
         let look_up = |found| entries.iter().find_map(|entry| (entry.classify)(found));
 
         let wrapper = error.downcast_ref::<anyhow::Error>();
-        let look_inside = || look_up(Found::Inside(wrapper?));
-        if let Some(classification) = look_up(Found::Itself(error)).or_else(look_inside) {
+        look_up(Found::Itself(error)).or_else(|| look_up(Found::Inside(wrapper?)))
+    }
+
+    /// Classifies `error`, whose type is called `error_name`. An error without a classifier has an
+    /// unknown outcome.
+    pub(crate) fn classify(&self, error: &dyn Any, error_name: &'static str) -> Classification {
+        if let Some(classification) = self.look_up(error) {
             return classification;
         }
 
         // The compiler cannot see this mistake, because each call can have another type.
-        if !entries.is_empty() && !self.0.has_warned.swap(true, Ordering::Relaxed) {
+        if !self.0.entries.load().is_empty() && !self.0.has_warned.swap(true, Ordering::Relaxed) {
             logging::warn!(
                 "an error of type `{error_name}` counts as a failure, because `fails_when` was \
                  given only for {self:?}; add one for this type"

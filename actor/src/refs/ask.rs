@@ -21,7 +21,7 @@ use super::wait::{AwaitedAsk, WaitGuard};
 use super::{ask_cycles, current_actor};
 use crate::environment::Environment;
 use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation};
-use crate::time::{TimerCallback, TimerId, instant_after};
+use crate::time::{TimerCallback, TimerId, saturating_instant_add};
 
 /// The shortest default timeout whose timer may be armed late, by up to 20 ms.
 const MIN_DEFERRED_TIMEOUT: Duration = Duration::from_secs(1);
@@ -215,6 +215,11 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
         self.request.message.is_some()
     }
 
+    /// Returns whether the ask waits without a timer, because its task will soon be woken anyway.
+    pub(super) fn has_deferred_timer(&self) -> bool {
+        self.timing.has_waited && self.timing.timer.is_none()
+    }
+
     /// Cancels the timer and the reservation, and returns the message if it was never enqueued.
     pub(super) fn take_message(&mut self) -> Option<M> {
         self.cancel_timer();
@@ -229,8 +234,13 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
         let environment = self.request.route.environment();
 
         // With a long default timeout and no deadline, arming the timer slightly late is harmless.
+        // A pipeline enforces its own timeouts, which are all that its ask has inherited then.
+        let is_unhurried = match self.timing.outer_deadline {
+            Some(OuterDeadline(deadline)) => deadline.is_none() && self.timing.timeout.is_none(),
+            None => self.slot.limits.expiry.is_unset(),
+        };
         let may_defer = !self.timing.has_waited
-            && self.slot.limits.expiry.is_unset()
+            && is_unhurried
             && environment.default_timeout >= MIN_DEFERRED_TIMEOUT;
         let is_deferred = may_defer && environment.timer_driver.defer_wakeup(cx);
         if !is_deferred {
@@ -407,7 +417,11 @@ impl<M> Request<'_, M> {
 
         // If the caller's deadline has already expired, the message must not be handled.
         let task_deadline = Deadline::current();
-        if task_deadline.is_some_and(Deadline::is_expired) {
+        let now = task_deadline.map(|_| Instant::now());
+        if task_deadline
+            .zip(now)
+            .is_some_and(|(deadline, now)| deadline.instant() <= now)
+        {
             return Err(self.refuse(message, AskError::Expired));
         }
 
@@ -416,7 +430,7 @@ impl<M> Request<'_, M> {
         }
 
         if task_deadline.is_some() || timing.timeout.is_some() {
-            timing.set_limits(limits, task_deadline, self.route.environment());
+            timing.set_limits(limits, task_deadline, now, self.route.environment());
         }
 
         self.push(message, slot, timing)
@@ -532,11 +546,11 @@ impl Timing {
         if self.timer.is_none() {
             let expires_at = match self.outer_deadline {
                 None => limits.expiry.get(environment).unwrap_or_else(|| {
-                    let expires_at = self.expiry(Deadline::current(), environment);
+                    let expires_at = self.expiry(Instant::now(), Deadline::current(), environment);
                     limits.expiry.set(expires_at, environment);
                     expires_at
                 }),
-                Some(OuterDeadline(deadline)) => self.expiry(deadline, environment),
+                Some(OuterDeadline(deadline)) => self.expiry(Instant::now(), deadline, environment),
             };
 
             let driver = &environment.timer_driver;
@@ -578,6 +592,7 @@ impl Timing {
         &self,
         limits: &TimeLimits,
         task_deadline: Option<Deadline>,
+        now: Option<Instant>,
         environment: &Environment,
     ) {
         // The default expiry is computed lazily: reading the clock costs as much as a send.
@@ -585,7 +600,7 @@ impl Timing {
             return;
         }
 
-        let expires_at = self.expiry(task_deadline, environment);
+        let expires_at = self.expiry(now.unwrap_or_else(Instant::now), task_deadline, environment);
         limits.expiry.set(expires_at, environment);
 
         // Inside a pipeline, the task's deadline includes timeouts, which the handler must not see.
@@ -595,8 +610,14 @@ impl Timing {
     }
 
     /// Returns the earlier of `deadline` and the end of the timeout, measured from now.
-    fn expiry(&self, deadline: Option<Deadline>, environment: &Environment) -> Instant {
-        let timeout_at = instant_after(self.timeout.unwrap_or(environment.default_timeout));
+    fn expiry(
+        &self,
+        now: Instant,
+        deadline: Option<Deadline>,
+        environment: &Environment,
+    ) -> Instant {
+        let timeout_at =
+            saturating_instant_add(now, self.timeout.unwrap_or(environment.default_timeout));
         deadline.map_or(timeout_at, |deadline| timeout_at.min(deadline.instant()))
     }
 }

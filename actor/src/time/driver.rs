@@ -62,7 +62,7 @@ pub(crate) struct TimerDriver {
 /// The delay of the shared timer that wakes tasks still waiting for an ask's reply, so that they
 /// schedule their own timeout timers. An ask that is answered sooner never needs one. The delay is
 /// negligible compared with a timeout of several seconds, and costs at most 50 timers per second.
-const DEFERRED_WAKEUP_DELAY: Duration = Duration::from_millis(20);
+pub(crate) const DEFERRED_WAKEUP_DELAY: Duration = Duration::from_millis(20);
 
 struct State {
     wheel: Wheel<Arc<dyn TimerCallback>>,

@@ -7,6 +7,7 @@ mod wheel;
 mod yielding;
 
 pub(crate) use driver::{
-    TimerCallback, TimerDriver, TimerId, instant_after, park_until, saturating_instant_add,
+    DEFERRED_WAKEUP_DELAY, TimerCallback, TimerDriver, TimerId, instant_after, park_until,
+    saturating_instant_add,
 };
 pub(crate) use slice::TimeSlice;

@@ -97,7 +97,7 @@ pub struct BulkheadPermit {
 }
 
 impl BulkheadPermit {
-    pub(super) const fn new(bulkhead: Bulkhead, permit: RawPermit) -> Self {
+    pub(crate) const fn new(bulkhead: Bulkhead, permit: RawPermit) -> Self {
         Self {
             bulkhead,
             permit: Some(permit),

@@ -71,6 +71,7 @@ impl ScopeGuard {
 }
 
 impl Drop for ScopeGuard {
+    #[inline]
     fn drop(&mut self) {
         CURRENT.set(self.previous);
     }

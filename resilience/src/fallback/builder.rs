@@ -24,7 +24,8 @@ impl<'p, K> CallBuilder<'p, K> {
     ///
     /// `fallback` receives the error and returns a future whose result, `Ok` or `Err`, goes to the
     /// caller. It does not run for an error that the classifier treats as a non-failure (outcome
-    /// [`Done`](crate::Outcome::Done)), nor for any `Ok`, however that is classified.
+    /// [`Done`](crate::Outcome::Done)), nor for any `Ok`, however that is classified. For a call
+    /// that is declared non-idempotent, it does not run after an unknown outcome either.
     ///
     /// The fallback runs outside the pipeline: the call's permits have been released, and its
     /// timeouts no longer apply. See the [`fallback`](crate::fallback) module for an example that

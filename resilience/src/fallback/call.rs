@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use pin_project::pin_project;
 
 use crate::call_effect::Outcome;
-use crate::pipeline::{CallError, CallFuture, Classify, MakeAttempt, Pipeline};
+use crate::pipeline::{CallError, CallFuture, Classify, MakeAttempt, Pipeline, nesting};
 
 /// The future of a call with a fallback, returned by
 /// [`WithFallback::call`](super::WithFallback::call).
@@ -82,8 +82,14 @@ where
         loop {
             let result = match this.stage.as_mut().project() {
                 StageProjection::Calling(mut call) => match ready!(call.as_mut().poll(cx)) {
-                    Err(failure) if this.trigger.applies_to(failure.outcome()) => {
+                    Err(failure)
+                        if this.trigger.applies_to(failure.outcome())
+                            && !call.as_mut().forbids_repeat() =>
+                    {
                         call.pipeline().emit_fallback();
+
+                        // An enclosing call gets the result of the fallback instead.
+                        nesting::clear_report();
 
                         // Drop the call first, to release whatever its closure still holds.
                         this.stage.set(Stage::Done);

@@ -66,6 +66,12 @@ impl<T> Classify<T, Status> for CodeClassifier {
         let status = result.as_ref().err()?;
         Pushback::from_headers(status.metadata().as_ref())?.delay()
     }
+
+    fn may_answer_repeat(&self, result: &Result<T, Status>) -> bool {
+        result
+            .as_ref()
+            .is_err_and(|status| refuses_repeat(status.code()))
+    }
 }
 
 /// Converts a policy's rejection to a gRPC `Status` whose `source()` is the rejection.
@@ -82,7 +88,7 @@ impl<T> Classify<T, Status> for CodeClassifier {
 impl From<Rejected> for Status {
     fn from(rejected: Rejected) -> Self {
         let mut status = match rejected.reason {
-            reason if is_timeout(reason) => Self::deadline_exceeded("deadline exceeded"),
+            reason if reason.is_timeout() => Self::deadline_exceeded("deadline exceeded"),
             _ if rejected.outcome() != Outcome::Refused => {
                 Self::unknown("call failed and may have taken effect")
             }
@@ -103,8 +109,8 @@ impl From<Rejected> for Status {
 }
 
 /// Converts the error of a call to the `Status` of its last attempt. If a policy rejected the call
-/// before any attempt returned a status, or if the call timed out, the status is created from that
-/// rejection instead.
+/// before any attempt returned a status, if the call timed out, or if the last status may only
+/// answer a repeat, the status is created from that rejection instead.
 ///
 /// If the retry policy gave up, the status's `source()` is the `CallError`, which says why.
 ///
@@ -119,7 +125,12 @@ impl From<CallError<Self>> for Status {
                 status.set_source(Arc::new(source));
                 status
             }
-            CallError::Rejected(rejected, Some(last)) if !is_timeout(rejected.reason) => *last,
+            CallError::Rejected(rejected, last)
+                if rejected.reason == RejectReason::RepeatRefused =>
+            {
+                rejected.with_source(last.map(|last| *last)).into()
+            }
+            CallError::Rejected(rejected, Some(last)) if !rejected.reason.is_timeout() => *last,
             CallError::Rejected(rejected, _) => rejected.into(),
         };
 
@@ -136,12 +147,10 @@ pub(super) fn status_code(headers: &HeaderMap) -> Option<Code> {
     Some(Code::from_bytes(headers.get("grpc-status")?.as_bytes()))
 }
 
-const fn is_timeout(reason: RejectReason) -> bool {
+/// Returns whether a server gives `code` to the repeat of a write that is running or has happened.
+pub(super) const fn refuses_repeat(code: Code) -> bool {
     matches!(
-        reason,
-        RejectReason::Timeout(_)
-            | RejectReason::AttemptTimeout(_)
-            | RejectReason::IdleTimeout(_)
-            | RejectReason::DeadlineExceeded
+        code,
+        Code::AlreadyExists | Code::Aborted | Code::FailedPrecondition
     )
 }

@@ -20,6 +20,7 @@ use crate::pipeline::Classify;
 /// | `Err` | `Unknown` | The request may have been sent. |
 ///
 /// The `Retry-After` header of a failed response is passed to the policies; see [`retry_after`].
+/// A 409 or 412 [may only answer a repeat](Classify::may_answer_repeat).
 ///
 /// A request that failed to connect was never sent, but only the HTTP client can identify such
 /// errors. Use [`refused_if`](Self::refused_if) to classify them as refused.
@@ -40,6 +41,21 @@ impl<B, E> Classify<Response<B>, E> for StatusClassifier {
         }
         retry_after(result.as_ref().ok()?.headers())
     }
+
+    fn may_answer_repeat(&self, result: &Result<Response<B>, E>) -> bool {
+        result
+            .as_ref()
+            .is_ok_and(|response| refuses_repeat(response.status()))
+    }
+}
+
+/// Returns whether a server gives `status` to the repeat of a write that is running or has
+/// happened.
+pub(crate) fn refuses_repeat(status: StatusCode) -> bool {
+    matches!(
+        status,
+        StatusCode::CONFLICT | StatusCode::PRECONDITION_FAILED
+    )
 }
 
 /// Classifies a response as described for [`StatusClassifier`].
@@ -100,5 +116,9 @@ impl<B, E, F: Fn(&E) -> bool> Classify<Response<B>, E> for StatusOrErrorClassifi
 
     fn retry_after(&self, result: &Result<Response<B>, E>) -> Option<Duration> {
         StatusClassifier.retry_after(result)
+    }
+
+    fn may_answer_repeat(&self, result: &Result<Response<B>, E>) -> bool {
+        StatusClassifier.may_answer_repeat(result)
     }
 }

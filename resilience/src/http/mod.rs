@@ -32,7 +32,10 @@ pub use rejection::rejection_response;
 pub use request_options::call_options;
 pub use retry_after::retry_after;
 #[cfg(feature = "reqwest")]
-pub(crate) use {classifier::classify_status, request_options::is_idempotent};
+pub(crate) use {
+    classifier::{classify_status, refuses_repeat},
+    request_options::is_idempotent,
+};
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

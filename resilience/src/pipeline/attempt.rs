@@ -71,6 +71,13 @@ pub trait MakeAttempt<T, E> {
         false
     }
 
+    /// Returns the time within which an attempt that has just begun to wait wakes its task in any
+    /// case. The call needs no timer until then.
+    #[doc(hidden)]
+    fn wakes_within(&self, _attempt: &Self::Future) -> Option<Duration> {
+        None
+    }
+
     /// Returns whether this factory can create another attempt. If it cannot, the call is neither
     /// retried nor hedged. Default: `true`.
     fn can_retry(&self) -> bool {

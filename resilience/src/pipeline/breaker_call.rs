@@ -4,7 +4,9 @@ use std::any::type_name;
 use std::future::Future;
 
 use super::error::{CallError, RejectReason, Rejected};
+use super::inner_result::InnerResult;
 use super::name::PipelineName;
+use super::nesting;
 use crate::breaker::{CallNotPermitted, CallPermit, CircuitBreaker};
 use crate::call_effect::Outcome;
 use crate::classification::Classification;
@@ -86,6 +88,7 @@ impl Drop for AdmittedCall<'_> {
 }
 
 fn rejected(rejection: CallNotPermitted) -> Rejected {
+    nesting::report(InnerResult::rejected(rejection.retry_after));
     Rejected {
         pipeline: PipelineName::NONE,
         reason: RejectReason::Breaker(rejection.state),

@@ -445,9 +445,10 @@ impl PipelineBuilder {
             needs_start_time,
             retrier: policies.iter().find_map(Policy::as_retrier).cloned(),
             policies,
-            idempotent: self.idempotency == Idempotency::Idempotent,
+            idempotency: self.idempotency,
             error_classifiers: self.error_classifiers.clone(),
             lints: Box::default(),
+            reloadable_id: None,
         })
     }
 

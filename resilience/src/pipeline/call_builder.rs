@@ -61,6 +61,13 @@ impl<'p, K> CallBuilder<'p, K> {
         self
     }
 
+    /// Declares that the closure only makes a call through another pipeline; see
+    /// [`CallOptions::only_delegates`].
+    pub const fn only_delegates(mut self) -> Self {
+        self.options = self.options.only_delegates();
+        self
+    }
+
     /// Overrides the pipeline's timeout for this call; see [`CallOptions::timeout`].
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.options = self.options.timeout(timeout);
@@ -88,8 +95,8 @@ impl<'p, K> CallBuilder<'p, K> {
     /// Sets a closure that extracts the retry delay requested by the service from a result, like
     /// HTTP's `Retry-After`. The classification of results is unchanged.
     ///
-    /// A retry waits at least this long, and a circuit breaker that opens stays open at least this
-    /// long. Each policy caps the delay at its own `max_retry_after`.
+    /// A retry waits at least this long, or gives up if that exceeds its `max_retry_after`. A
+    /// circuit breaker that opens stays open this long, up to its own `max_retry_after`.
     ///
     /// # Examples
     ///

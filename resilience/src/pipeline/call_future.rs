@@ -21,7 +21,8 @@ use super::reloadable::PolicyGuard;
 /// The future of a call through a pipeline. Created by [`Pipeline::call`].
 ///
 /// The attempt and the permits are stored inline, so the future does not allocate, except to box
-/// [hedged](crate::hedge) attempts after the first. `P` is a `Pipeline` or a reference to one.
+/// [hedged](crate::hedge) attempts after the first, and for a timer that the waiting calls of a
+/// thread share for 100 ms. `P` is a `Pipeline` or a reference to one.
 ///
 /// The future holds a failed attempt's error during the backoff, so it is `Send` only if `E` is.
 ///
@@ -55,6 +56,12 @@ impl<P: Borrow<Pipeline>, K, M, Fut, E> CallFuture<P, K, M, Fut, E> {
 
     pub(crate) fn pipeline(&self) -> &Pipeline {
         self.pipeline.borrow()
+    }
+
+    /// Returns whether the call may have had an effect, and was declared not to be idempotent.
+    pub(crate) fn forbids_repeat(self: Pin<&mut Self>) -> bool {
+        let (execution, shared) = self.execution();
+        execution.forbids_repeat(shared)
     }
 
     /// Returns the state machine and its policies, for a caller that drives the call itself.

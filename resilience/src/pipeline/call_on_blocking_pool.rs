@@ -25,10 +25,11 @@ use super::call_future::CallFuture;
 use super::classifier::Classify;
 use super::error::{CallError, RejectReason};
 use super::execution::WaitMode;
+use super::nesting::{self, AttemptScope};
 use super::pipeline::{Pipeline, PolicySource, Shared};
 use super::policy_state::Policy;
 use crate::adaptive;
-use crate::bulkhead::{Bulkhead, RawPermit};
+use crate::bulkhead::RawPermit;
 use crate::call_effect::Outcome;
 use crate::deadline::Deadline;
 
@@ -119,6 +120,9 @@ impl<K> CallBuilder<'_, K> {
         let call = CallFuture::new(pipeline, self.options, self.classifier, factory);
         let mut call = pin!(call);
 
+        // The timer must exist before the runtime can shut down.
+        call.as_mut().execution().0.skip_timer_deferral();
+
         let mut result = poll_fn(|cx| {
             let (mut execution, shared) = call.as_mut().execution();
             // Poll without a timer first, because timers panic once the runtime has shut down.
@@ -176,13 +180,6 @@ impl BlockingCall {
         }
     }
 
-    fn bulkhead(&self) -> Option<&Bulkhead> {
-        self.shared.policies.iter().find_map(|policy| match policy {
-            Policy::Bulkhead(bulkhead) => Some(bulkhead),
-            _ => None,
-        })
-    }
-
     /// Returns whether a retry acquires a new bulkhead permit instead of reusing the call's.
     fn is_bulkhead_inside_retry(&self) -> bool {
         self.shared
@@ -198,7 +195,7 @@ impl BlockingCall {
     /// Otherwise stores a free bulkhead permit in `task` and returns `None`. If none is free, waits
     /// for the attempt that uses the call's permit to end.
     async fn reserve_thread(&self, task: &BlockingTask) -> Option<AsyncMutexGuard<'_, ()>> {
-        let bulkhead = self.bulkhead()?;
+        let bulkhead = self.shared.bulkhead()?;
         if let Ok(guard) = self.call_permit.try_lock() {
             return Some(guard);
         }
@@ -371,15 +368,26 @@ where
         let deadline = Deadline::current();
         let span = Span::current();
         let operation = Arc::clone(&self.operation);
-        let operation = move || match deadline {
-            Some(deadline) => span.in_scope(|| deadline.sync_scope(&*operation)),
-            None => span.in_scope(&*operation),
+        let pipeline = self.call.shared.id();
+        let operation = move || {
+            let _attempt = AttemptScope::enter(pipeline, None);
+            let result = match deadline {
+                Some(deadline) => span.in_scope(|| deadline.sync_scope(&*operation)),
+                None => span.in_scope(&*operation),
+            };
+            (result, nesting::take_report())
         };
 
         let call = Arc::clone(&self.call);
         BlockingAttempt {
             task: Arc::clone(&task),
-            future: Box::pin(async move { call.run(task, operation).await }),
+            future: Box::pin(async move {
+                let (result, inner) = call.run(task, operation).await;
+                if let Some(inner) = inner {
+                    nesting::report(inner);
+                }
+                result
+            }),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::builder::Idempotency;
 use super::pipeline::Shared;
 use crate::shed::Criticality;
 
@@ -42,6 +43,15 @@ pub struct CallOptions {
     pub(super) priority: u8,
     pub(super) criticality: Criticality,
     pub(super) retry_after_replaces_backoff: bool,
+    pub(super) closure: Closure,
+}
+
+/// What the program has said about the closure of a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Closure {
+    /// It may do anything.
+    Opaque,
+    OnlyInnerCall,
 }
 
 impl CallOptions {
@@ -55,6 +65,7 @@ impl CallOptions {
             priority: 0,
             criticality: Criticality::Critical,
             retry_after_replaces_backoff: false,
+            closure: Closure::Opaque,
         }
     }
 
@@ -66,7 +77,7 @@ impl CallOptions {
     }
 
     /// Marks the call as unsafe to execute more than once, overriding the pipeline's setting. The
-    /// call is then retried only if it was refused.
+    /// call then gets a retry or a fallback only if it was refused, also from an outer pipeline.
     pub const fn non_idempotent(mut self) -> Self {
         self.idempotent = Some(false);
         self
@@ -107,6 +118,16 @@ impl CallOptions {
         self
     }
 
+    /// Declares that each attempt does nothing but make one call through another pipeline, and
+    /// returns its result. The attempt then takes over that call's outcome and classification.
+    ///
+    /// Without this, its outcome is unknown after any error of the inner call, because it may have
+    /// done other work.
+    pub const fn only_delegates(mut self) -> Self {
+        self.closure = Closure::OnlyInnerCall;
+        self
+    }
+
     /// Makes a delay requested by the server replace the backoff delay, as gRPC requires.
     #[cfg(feature = "tonic")]
     pub(crate) const fn retry_after_replaces_backoff(mut self) -> Self {
@@ -116,7 +137,15 @@ impl CallOptions {
 
     /// Returns the call's idempotency, falling back to the pipeline's setting.
     pub(super) fn is_idempotent(&self, shared: &Shared) -> bool {
-        self.idempotent.unwrap_or(shared.idempotent)
+        self.idempotency(shared) == Idempotency::Idempotent
+    }
+
+    pub(super) const fn idempotency(&self, shared: &Shared) -> Idempotency {
+        match self.idempotent {
+            Some(true) => Idempotency::Idempotent,
+            Some(false) => Idempotency::NonIdempotent,
+            None => shared.idempotency,
+        }
     }
 }
 

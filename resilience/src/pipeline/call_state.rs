@@ -5,9 +5,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::call_options::CallOptions;
+use super::builder::Idempotency;
+use super::call_options::{CallOptions, Closure};
 use super::error::{RejectReason, Rejected};
 use super::events::EventKind;
+use super::inner_result::InnerResult;
+use super::loan::Borrower;
+use super::nesting::{self, AttemptScope};
 use super::permits::{Deadlines, Permits};
 use super::pipeline::Shared;
 use super::policy_rejection::PolicyRejection;
@@ -31,6 +35,10 @@ pub(super) struct CallState {
     pub(super) attempts: u32,
     /// Whether any attempt finished with an unknown outcome.
     any_outcome_unknown: bool,
+    /// Whether any finished attempt may have reached the service.
+    any_reached_service: bool,
+    /// How the latest attempt was classified, or `None` if the call was rejected instead.
+    last_classification: Option<Classification>,
     /// Why the retry policy ended the call, once it has.
     pub(super) give_up_reason: Option<GiveUpReason>,
     pub(super) stage: Stage,
@@ -58,6 +66,25 @@ pub(super) struct AttemptSummary {
     pub(super) is_rolled_back: bool,
     /// Whether the attempt factory can create another attempt.
     pub(super) can_retry: bool,
+    /// Whether a pipeline inside the attempt rejected it, or was still holding it back.
+    pub(super) is_stopped_inside: bool,
+}
+
+impl AttemptSummary {
+    pub(super) const fn new(reached_service: bool, can_retry: bool) -> Self {
+        Self {
+            reached_service,
+            is_rolled_back: false,
+            can_retry,
+            is_stopped_inside: false,
+        }
+    }
+}
+
+/// The scopes in which the code of an attempt runs.
+pub(super) struct Entered {
+    _deadline: Option<ScopeGuard>,
+    attempt: AttemptScope,
 }
 
 /// The action to take after an attempt finishes.
@@ -89,6 +116,8 @@ impl CallState {
             options,
             attempts: 0,
             any_outcome_unknown: false,
+            any_reached_service: false,
+            last_classification: None,
             give_up_reason: None,
             stage: Stage::Admitting,
         }
@@ -102,20 +131,33 @@ impl CallState {
     /// makes the call wait.
     #[inline(always)]
     pub(super) fn admit(&mut self, shared: &Shared) -> Result<(), PolicyRejection> {
-        self.admit_from(shared, 0)
+        if nesting::is_inside_attempt() {
+            return self.resume_admission(shared);
+        }
+
+        self.admit_from::<false>(shared, 0)
     }
 
-    /// Continues [`admit`](Self::admit) after a wait, from the first policy that the call has not
-    /// passed yet.
+    /// Continues [`admit`](Self::admit), from the first policy that the call has not passed yet.
     #[inline(never)]
     pub(super) fn resume_admission(&mut self, shared: &Shared) -> Result<(), PolicyRejection> {
-        self.admit_from(shared, self.depth)
+        if self.depth == 0
+            && let Some(loan) = nesting::enclosing_loan(shared.id())
+        {
+            self.permits.cold_mut().borrower = Some(Box::new(Borrower::new(loan)));
+        }
+
+        self.admit_from::<true>(shared, self.depth)
     }
 
     // Inlined into every call, like `on_success`: saving and restoring registers would take twice
     // as long as the work of a policy.
     #[inline(always)]
-    fn admit_from(&mut self, shared: &Shared, depth: usize) -> Result<(), PolicyRejection> {
+    fn admit_from<const MAY_BORROW: bool>(
+        &mut self,
+        shared: &Shared,
+        depth: usize,
+    ) -> Result<(), PolicyRejection> {
         let mut now = CachedNow::default();
         if let Some(deadline) = Deadline::current()
             && deadline.instant() <= now.instant()
@@ -136,7 +178,11 @@ impl CallState {
         }
 
         for policy in &shared.policies[depth..] {
-            let wait = policy.acquire(shared, &mut self.permits, &self.options, &mut now)?;
+            let wait = if MAY_BORROW {
+                policy.acquire_or_borrow(shared, &mut self.permits, &self.options, &mut now)?
+            } else {
+                policy.acquire(shared, &mut self.permits, &self.options, &mut now)?
+            };
             self.depth += 1;
 
             if let Some(wake_at) = wait {
@@ -241,7 +287,8 @@ impl CallState {
     fn try_start_hedge(&mut self, shared: &Shared, now: Instant) -> bool {
         let schedule = self.permits.hedge();
         let pushback = schedule.and_then(|schedule| schedule.pushback_remaining(now));
-        if pushback.is_some() || Deadline::current().is_some_and(Deadline::is_expired) {
+        let is_late = Deadline::current().is_some_and(Deadline::is_expired);
+        if pushback.is_some() || is_late || self.forbids_repeat(shared) {
             return false;
         }
 
@@ -270,17 +317,28 @@ impl CallState {
             self.any_outcome_unknown = true;
         }
         if reached_service {
+            self.any_reached_service = true;
             self.permits.consume_reservation();
         }
     }
 
-    /// Shortens `Deadline::current` to the call's earliest timeout until the returned guard is
-    /// dropped, so that nested calls inherit it. Returns `None` if the call has no timeout.
+    /// Makes the running code a part of the attempt until [`leave_attempt`](Self::leave_attempt),
+    /// so that nested calls know of it, and inherit the call's earliest timeout as their deadline.
     #[inline]
-    pub(super) fn enter_deadline(&self) -> Option<ScopeGuard> {
-        self.permits
-            .final_deadline()
-            .map(|deadline| Deadline::at(deadline).enter_enforced())
+    pub(super) fn enter_attempt(&mut self, shared: &Shared) -> Entered {
+        let deadline = self.permits.final_deadline();
+        let loan = self.permits.cold.as_mut().and_then(|cold| cold.loan.take());
+        Entered {
+            _deadline: deadline.map(|deadline| Deadline::at(deadline).enter_enforced()),
+            attempt: AttemptScope::enter(shared.id(), loan),
+        }
+    }
+
+    #[inline]
+    pub(super) fn leave_attempt(&mut self, entered: Entered) {
+        if let Some(loan) = entered.attempt.leave() {
+            self.permits.cold_mut().loan = Some(loan);
+        }
     }
 
     /// Reports a successful attempt to every policy, innermost first, and finishes the call.
@@ -292,6 +350,11 @@ impl CallState {
             attempted: true,
             reached_service: true,
         };
+
+        if self.permits.cold.is_some() {
+            self.end_loan(shared);
+            self.end_borrowing();
+        }
 
         for policy in shared.policies.iter().rev() {
             policy.release(&mut self.permits, &completion);
@@ -318,7 +381,7 @@ impl CallState {
         let completion = Completion {
             classification: Some(classification),
             retry_after,
-            attempted: true,
+            attempted: !summary.is_stopped_inside,
             reached_service: summary.reached_service,
         };
         self.finish_attempt(shared, &completion, summary.can_retry)
@@ -336,6 +399,8 @@ impl CallState {
     ) -> NextStep {
         if classification == Classification::Success {
             self.permits.cold_mut().response_deadline = None;
+            self.any_reached_service = true;
+            self.last_classification = Some(classification);
             return NextStep::Finish;
         }
 
@@ -358,34 +423,46 @@ impl CallState {
         rejection: &PolicyRejection,
         summary: AttemptSummary,
     ) -> NextStep {
-        let attempted = self.was_attempted();
-        let is_injected_fault = attempted && self.stage != Stage::Running;
-        if is_injected_fault {
-            // Admission ended before it counted this attempt.
-            self.attempts += 1;
-        }
-
         let reason = &rejection.reason;
         let retry_after = rejection.retry_after;
         let event = || EventKind::from_rejection(*reason, retry_after);
         shared.event_bus.emit(reason.policy(), event);
 
-        let classification = if attempted {
-            reason.classification()
-        } else {
-            // A local rejection carries no information about the health of the service.
-            Classification::Ignored
-        };
+        self.on_cut_short(shared, reason.classification(), retry_after, summary)
+    }
 
-        let reached_service = attempted && (summary.reached_service || is_injected_fault);
+    /// Reports to the policies that the call was rejected, or that its attempt was ended from
+    /// outside and counts as `classification`. Decides whether to retry.
+    #[inline(always)]
+    fn on_cut_short(
+        &mut self,
+        shared: &Shared,
+        classification: Classification,
+        retry_after: Option<Duration>,
+        summary: AttemptSummary,
+    ) -> NextStep {
+        let was_attempted = self.was_attempted();
+        let is_injected_fault = was_attempted && self.stage != Stage::Running;
+        if is_injected_fault {
+            // Admission ended before it counted this attempt.
+            self.attempts += 1;
+        }
+
+        let reached_service = was_attempted && (summary.reached_service || is_injected_fault);
         let may_have_effect = reached_service && !summary.is_rolled_back;
         let classification = classification.for_attempt(may_have_effect);
-        if attempted && classification == Classification::Unknown {
+        if classification == Classification::Unknown {
             self.any_outcome_unknown = true;
         }
 
+        // A local rejection carries no information about the health of the service.
+        let attempted = was_attempted && !summary.is_stopped_inside;
         let completion = Completion {
-            classification: Some(classification),
+            classification: Some(if attempted {
+                classification
+            } else {
+                Classification::Ignored
+            }),
             retry_after,
             attempted,
             reached_service,
@@ -401,6 +478,9 @@ impl CallState {
         completion: &Completion,
         can_retry: bool,
     ) -> NextStep {
+        self.any_reached_service |= completion.reached_service;
+        self.last_classification = completion.classification.filter(|_| completion.attempted);
+
         let next = self.release_or_retry(shared, completion, can_retry);
         #[cfg(feature = "metrics")]
         if next == NextStep::Finish {
@@ -417,7 +497,12 @@ impl CallState {
         completion: &Completion,
         can_retry: bool,
     ) -> NextStep {
+        if self.permits.cold.is_some() {
+            self.end_loan(shared);
+        }
+
         let failure = completion.failure_outcome().filter(|_| can_retry);
+        let failure = failure.map(|outcome| self.combined_outcome(outcome));
         while let Some(depth) = self.depth.checked_sub(1) {
             let policy = &shared.policies[depth];
             if let Policy::Retry(retrier) = policy
@@ -437,6 +522,7 @@ impl CallState {
             self.depth = depth;
         }
 
+        self.end_borrowing();
         self.stage = Stage::Finished;
         NextStep::Finish
     }
@@ -524,6 +610,102 @@ impl CallState {
             Outcome::Unknown
         } else {
             last
+        }
+    }
+}
+
+/// Calls inside calls.
+impl CallState {
+    /// Ends an attempt's loan, and any wait for the turn on another's.
+    #[inline(never)]
+    fn end_loan(&mut self, shared: &Shared) {
+        self.permits.borrower().map(Borrower::stop_waiting);
+        if let Some(loan) = self.permits.cold_mut().loan.take() {
+            loan.end(shared.bulkhead());
+        }
+    }
+
+    #[inline]
+    fn end_borrowing(&mut self) {
+        if let Some(cold) = &mut self.permits.cold {
+            cold.borrower = None;
+        }
+    }
+
+    pub(super) const fn has_unknown_outcome(&self) -> bool {
+        self.any_outcome_unknown
+    }
+
+    /// Returns whether the call may have had an effect, and was declared not to be idempotent.
+    pub(super) fn forbids_repeat(&self, shared: &Shared) -> bool {
+        self.any_outcome_unknown && self.options.idempotency(shared) == Idempotency::NonIdempotent
+    }
+
+    /// Returns what an attempt takes over from the inner call with which it has ended.
+    #[cold]
+    pub(super) fn adopt_report(&mut self, own: Option<Classification>) -> Option<InnerResult> {
+        let inner = nesting::take_report()?;
+        self.heed_idempotency(inner);
+        inner.adopt(self.options.closure, own)
+    }
+
+    /// Repeating an attempt would repeat the calls inside it.
+    const fn heed_idempotency(&mut self, inner: InnerResult) {
+        if inner.forbids_repeat {
+            self.options.idempotent = Some(false);
+        }
+    }
+
+    pub(super) fn record_outcome(&mut self, outcome: Outcome) {
+        self.any_outcome_unknown |= outcome == Outcome::Unknown;
+    }
+
+    /// Amends the `summary` of attempts that have timed out with how far the calls inside had got.
+    pub(super) fn amend(&mut self, summary: &mut AttemptSummary, inner: InnerResult) {
+        self.heed_idempotency(inner);
+        summary.is_stopped_inside = !inner.attempted;
+        if self.options.closure == Closure::OnlyInnerCall {
+            summary.reached_service = inner.reached_service;
+            summary.is_rolled_back = inner.outcome == Outcome::Refused;
+        }
+    }
+
+    /// Ends a call that an enclosing one has timed out, as a timeout of its own would.
+    pub(super) fn on_outer_timeout(&mut self, shared: &Shared, inner: Option<InnerResult>) {
+        let mut summary = AttemptSummary::new(true, false);
+        if let Some(inner) = inner {
+            self.amend(&mut summary, inner);
+        }
+        self.on_cut_short(shared, Classification::Unknown, None, summary);
+
+        let result = self.result(shared, Outcome::Refused, None);
+        let sibling = nesting::take_report();
+        nesting::report(sibling.map_or(result, |sibling| sibling.merge(result)));
+    }
+
+    /// Returns the result of this finished call, whose last attempt had the outcome `last`.
+    pub(super) fn result(
+        &self,
+        shared: &Shared,
+        last: Outcome,
+        retry_after: Option<Duration>,
+    ) -> InnerResult {
+        InnerResult {
+            classification: self.last_classification.unwrap_or(Classification::Ignored),
+            retry_after,
+            attempted: self.last_classification.is_some(),
+            reached_service: self.any_reached_service,
+            outcome: self.combined_outcome(last),
+            forbids_repeat: self.forbids_repeat(shared),
+            may_answer_repeat: false,
+        }
+    }
+
+    /// Tells any enclosing attempt that a rejection or a timeout has ended this call.
+    #[inline]
+    pub(super) fn report_rejection(&self, shared: &Shared, retry_after: Option<Duration>) {
+        if nesting::is_inside_attempt() {
+            nesting::report(self.result(shared, Outcome::Refused, retry_after));
         }
     }
 }

@@ -23,6 +23,17 @@ pub trait Classify<T, E> {
         None
     }
 
+    /// Returns whether `result` is a refusal that the service also gives to the repeat of a request
+    /// that it has accepted, like HTTP's 409 and 412. Default: `false`.
+    ///
+    /// If another attempt of the call may have had an effect, the caller never gets such a result.
+    /// The call goes on as after a [conflict](Classification::Conflict), or else fails with
+    /// [`RepeatRefused`](super::RejectReason::RepeatRefused).
+    fn may_answer_repeat(&self, result: &Result<T, E>) -> bool {
+        let _ = result;
+        false
+    }
+
     /// Returns `error` if the pipeline's [`fails_when`](super::PipelineBuilder::fails_when) should
     /// classify it, instead of [`classify`](Self::classify). Default: `None`.
     fn defer_to_pipeline<'e>(&self, error: &'e E) -> Option<&'e dyn Any> {
@@ -46,6 +57,22 @@ impl Shared {
         }
 
         classifier.classify(result)
+    }
+
+    /// Like [`classify`](Self::classify), but returns `None` for an error that no rule covers.
+    pub(super) fn classify_by_rule<T, E>(
+        &self,
+        classifier: &impl Classify<T, E>,
+        result: &Result<T, E>,
+    ) -> Option<Classification> {
+        match result
+            .as_ref()
+            .err()
+            .and_then(|error| classifier.defer_to_pipeline(error))
+        {
+            Some(error) => self.error_classifiers.look_up(error),
+            None => Some(classifier.classify(result)),
+        }
     }
 }
 
@@ -93,6 +120,10 @@ where
 
     fn retry_after(&self, result: &Result<T, E>) -> Option<Duration> {
         (self.extract)(result)
+    }
+
+    fn may_answer_repeat(&self, result: &Result<T, E>) -> bool {
+        self.classifier.may_answer_repeat(result)
     }
 
     fn defer_to_pipeline<'e>(&self, error: &'e E) -> Option<&'e dyn Any> {

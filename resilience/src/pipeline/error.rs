@@ -36,7 +36,7 @@ pub struct Rejected {
     pub remaining: Option<Duration>,
     /// Why the pipeline's retry policy made no further attempt, if it was asked for one.
     pub give_up_reason: Option<GiveUpReason>,
-    pub(super) outcome: Outcome,
+    pub(crate) outcome: Outcome,
     /// The failure of the attempt before a rejected retry. It is behind a thin pointer, to keep
     /// `Rejected` small.
     pub(super) source: Option<Arc<Box<dyn Error + Send + Sync>>>,
@@ -89,6 +89,9 @@ pub enum RejectReason {
     /// The tokio runtime shut down before an attempt of
     /// [`call_blocking`](super::Pipeline::call_blocking) could start.
     RuntimeShutdown,
+    /// The service refused a repeat of the request, as with HTTP's 409 or 412, perhaps only because
+    /// an earlier attempt has taken effect.
+    RepeatRefused,
 }
 
 impl RejectReason {
@@ -110,6 +113,7 @@ impl RejectReason {
             Self::Chaos(_) => "chaos",
             Self::DeadlineExceeded => "deadline",
             Self::RuntimeShutdown => "runtime",
+            Self::RepeatRefused => "retry",
         }
     }
 }
@@ -143,6 +147,9 @@ impl fmt::Display for RejectReason {
             }
             Self::RuntimeShutdown => {
                 f.write_str("tokio runtime shut down before the blocking attempt started")
+            }
+            Self::RepeatRefused => {
+                f.write_str("service refused a repeat, so an earlier attempt may have taken effect")
             }
         }
     }
@@ -203,6 +210,7 @@ fn write_give_up_reason(f: &mut fmt::Formatter<'_>, reason: Option<GiveUpReason>
         // The message already names the rejection.
         None | Some(GiveUpReason::RejectedByPipeline) => return Ok(()),
         Some(GiveUpReason::NotRetryable) => "it may have had an effect, and is not idempotent",
+        Some(GiveUpReason::RetryAfterTooLong) => "the service's delay exceeds `max_retry_after`",
         Some(GiveUpReason::AttemptsExhausted) => "`max_attempts` is reached",
         Some(GiveUpReason::MaxElapsedExceeded) => "`max_elapsed` is reached",
         Some(GiveUpReason::DeadlineTooNear) => "its timeout or deadline leaves no time",

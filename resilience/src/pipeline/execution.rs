@@ -26,10 +26,14 @@ use super::attempt::MakeAttempt;
 use super::call_options::CallOptions;
 use super::call_state::{AttemptSummary, CallState, NextStep, Stage, TimerAction};
 use super::classifier::Classify;
-use super::error::CallError;
+use super::error::{CallError, RejectReason};
 use super::hedged_attempts::{FinishedAttempt, HedgedAttempts};
+use super::inner_result::InnerResult;
+use super::nesting;
 use super::pipeline::Shared;
 use super::policy_rejection::PolicyRejection;
+use super::timer_deferral::TimerStage;
+use crate::call_effect::Outcome;
 use crate::classification::Classification;
 
 /// The state machine of one call. The policies are not stored here, but passed to each method.
@@ -43,6 +47,7 @@ pub(super) struct Execution<K, M, Fut, E> {
     last_error: ManuallyDrop<Option<CallError<E>>>,
     #[pin]
     attempts: HedgedAttempts<Fut>,
+    timer_stage: TimerStage,
     #[pin]
     timer: Option<Sleep>,
 }
@@ -59,11 +64,56 @@ pub(super) enum WaitMode {
 /// The classified result of an attempt.
 struct AttemptResult<T, E> {
     result: Result<T, E>,
+    verdict: Verdict,
+}
+
+/// What the policies make of the result of an attempt.
+#[derive(Clone, Copy)]
+struct Verdict {
     classification: Classification,
     /// The retry delay that the service requested.
     retry_after: Option<Duration>,
     /// Whether the attempt reached the service. If not, it had no effect.
     reached_service: bool,
+    may_answer_repeat: bool,
+    source: Source,
+}
+
+/// Where a [`Verdict`] comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Classifier,
+    /// The last attempt of a call inside this one, which gives this one the outcome.
+    InnerAttempt(Outcome),
+    /// Likewise, the rejection of such a call.
+    InnerRejection(Outcome),
+    /// The classifier, for a refusal that may only answer this call's own repeat.
+    Repeat,
+}
+
+impl Verdict {
+    const fn is_transient(&self) -> bool {
+        self.classification.is_transient() || matches!(self.source, Source::InnerRejection(_))
+    }
+
+    const fn inner_outcome(&self) -> Option<Outcome> {
+        match self.source {
+            Source::InnerAttempt(outcome) | Source::InnerRejection(outcome) => Some(outcome),
+            Source::Classifier | Source::Repeat => None,
+        }
+    }
+
+    fn adopt(&mut self, inner: InnerResult) {
+        self.classification = inner.classification;
+        self.retry_after = self.retry_after.max(inner.retry_after);
+        self.reached_service = inner.reached_service;
+        self.may_answer_repeat |= inner.may_answer_repeat;
+        self.source = if inner.attempted {
+            Source::InnerAttempt(inner.outcome)
+        } else {
+            Source::InnerRejection(inner.outcome)
+        };
+    }
 }
 
 /// The result of a call that did not complete on the fast path, padded to keep that path fast.
@@ -93,6 +143,7 @@ impl<K, M, Fut, E> Execution<K, M, Fut, E> {
             state: CallState::new(options),
             last_error: ManuallyDrop::new(None),
             attempts: HedgedAttempts::new(),
+            timer_stage: TimerStage::NotNeeded,
             timer: None,
         }
     }
@@ -128,12 +179,28 @@ impl<K, M, Fut, E> Execution<K, M, Fut, E> {
 
         let this = self.project();
         // The attempts must be dropped before their permits are released.
-        let _release = ReleaseOnDrop {
+        let release = ReleaseOnDrop {
             state: this.state,
             shared,
         };
         drop(this.last_error.take());
-        this.attempts.cancel_all(|_| true);
+
+        let has_begun = release.state.stage != Stage::Admitting;
+        if has_begun && nesting::is_timing_out() {
+            let (_, inner) = nesting::time_out(|| this.attempts.cancel_all(|_| true));
+            release.state.on_outer_timeout(shared, inner);
+        } else {
+            this.attempts.cancel_all(|_| true);
+        }
+    }
+
+    /// Makes the call set its timer as soon as it waits.
+    pub(super) fn skip_timer_deferral(self: Pin<&mut Self>) {
+        *self.project().timer_stage = TimerStage::Due;
+    }
+
+    pub(super) fn forbids_repeat(&self, shared: &Shared) -> bool {
+        self.state.forbids_repeat(shared)
     }
 
     /// Runs `step`, which ends the call's wait or returns a rejection, and then drives the call.
@@ -204,16 +271,13 @@ impl<K, M, Fut, E> Execution<K, M, Fut, E> {
             // Borrow the rejection to avoid moving it.
             if let Err(rejection) = &admitted {
                 let this = self.as_mut().project();
-                let summary = AttemptSummary {
-                    reached_service: false,
-                    is_rolled_back: false,
-                    can_retry: this.attempt_factory.can_retry(),
-                };
+                let summary = AttemptSummary::new(false, this.attempt_factory.can_retry());
 
                 // Unlike `handle_rejection`, this builds the error where the caller reads it.
                 // Moving it there would take a quarter of the time of a rejection.
                 let next = this.state.on_rejection(shared, rejection, summary);
                 if next == NextStep::Finish {
+                    this.state.report_rejection(shared, rejection.retry_after);
                     let rejected = this.state.build_rejected(shared, rejection);
                     return Poll::Ready(Err(CallError::Rejected(rejected, None)));
                 }
@@ -224,9 +288,13 @@ impl<K, M, Fut, E> Execution<K, M, Fut, E> {
                 match this.start_attempt(shared, cx) {
                     Poll::Ready(AttemptResult {
                         result: Ok(value),
-                        classification: Classification::Success,
-                        retry_after,
-                        ..
+                        verdict:
+                            Verdict {
+                                classification: Classification::Success,
+                                retry_after,
+                                may_answer_repeat: false,
+                                ..
+                            },
                     }) => {
                         this.state.on_success(shared, retry_after);
                         return Poll::Ready(Ok(value));
@@ -306,11 +374,11 @@ where
         shared: &Shared,
         cx: &mut Context<'_>,
     ) -> Poll<AttemptResult<T, E>> {
-        let deadline = self.state.enter_deadline();
+        let entered = self.state.enter_attempt(shared);
         let attempt = self.make_attempt(shared);
         self.attempts.as_mut().start(attempt);
         let polled = self.poll_attempts(cx);
-        drop(deadline);
+        self.state.leave_attempt(entered);
 
         self.classify_result(shared, polled)
     }
@@ -333,12 +401,22 @@ where
     ) -> Poll<Option<Result<T, CallError<E>>>> {
         loop {
             if let Poll::Ready(mut attempt) = polled {
-                if !attempt.classification.is_transient() {
+                let verdict = &mut attempt.verdict;
+                let has_rival = self.attempts.is_running() || self.state.has_unknown_outcome();
+                if verdict.may_answer_repeat && has_rival {
+                    verdict.classification = Classification::Conflict;
+                    verdict.source = Source::Repeat;
+                }
+                if let Some(outcome) = verdict.inner_outcome() {
+                    self.state.record_outcome(outcome);
+                }
+
+                if !verdict.is_transient() {
                     return Poll::Ready(self.handle_result(shared, attempt));
                 }
 
                 let can_hedge = self.attempt_factory.can_hedge();
-                let retry_after = &mut attempt.retry_after;
+                let retry_after = &mut verdict.retry_after;
                 let starts_hedge = self
                     .state
                     .hedge_after_failure(shared, retry_after, can_hedge);
@@ -347,7 +425,7 @@ where
                 }
 
                 self.state
-                    .on_hedged_attempt_failed(attempt.classification, attempt.reached_service);
+                    .on_hedged_attempt_failed(verdict.classification, verdict.reached_service);
                 // The result may hold a resource that the next attempt needs.
                 drop(attempt);
                 if starts_hedge {
@@ -361,6 +439,11 @@ where
                 let Some(fires_at) = self.state.next_timer() else {
                     return Poll::Pending;
                 };
+                let primary = self.attempts.primary();
+                let wakes_within = primary.and_then(|it| self.attempt_factory.wakes_within(it));
+                if self.timer_stage.defer(fires_at, wakes_within, cx.waker()) {
+                    return Poll::Pending;
+                }
                 ready!(poll_timer(self.timer.as_mut(), fires_at, cx));
 
                 let can_hedge = self.attempt_factory.can_hedge();
@@ -379,9 +462,9 @@ where
     }
 
     fn start_hedge(&mut self, shared: &Shared) {
-        let deadline = self.state.enter_deadline();
+        let entered = self.state.enter_attempt(shared);
         let attempt = self.make_attempt(shared);
-        drop(deadline);
+        self.state.leave_attempt(entered);
         self.attempts.as_mut().push_hedge(attempt);
     }
 
@@ -391,9 +474,9 @@ where
         shared: &Shared,
         cx: &mut Context<'_>,
     ) -> Poll<AttemptResult<T, E>> {
-        let deadline = self.state.enter_deadline();
+        let entered = self.state.enter_attempt(shared);
         let polled = self.poll_attempts(cx);
-        drop(deadline);
+        self.state.leave_attempt(entered);
         self.classify_result(shared, polled)
     }
 
@@ -406,7 +489,7 @@ where
 
     #[inline]
     fn classify_result(
-        &self,
+        &mut self,
         shared: &Shared,
         polled: Poll<FinishedAttempt<Result<T, E>>>,
     ) -> Poll<AttemptResult<T, E>> {
@@ -414,12 +497,27 @@ where
             output: result,
             reached_service,
         } = ready!(polled);
-        Poll::Ready(AttemptResult {
-            classification: shared.classify(&*self.classifier, &result),
-            retry_after: self.classifier.retry_after(&result),
-            result,
+
+        let classifier = &*self.classifier;
+        let verdict = |classification| Verdict {
+            classification,
+            retry_after: classifier.retry_after(&result),
             reached_service,
-        })
+            may_answer_repeat: classifier.may_answer_repeat(&result),
+            source: Source::Classifier,
+        };
+
+        let verdict = if nesting::has_report() {
+            let own = shared.classify_by_rule(classifier, &result);
+            let mut verdict = verdict(own.unwrap_or(Classification::Unknown));
+            if let Some(inner) = self.state.adopt_report(own) {
+                verdict.adopt(inner);
+            }
+            verdict
+        } else {
+            verdict(shared.classify(classifier, &result))
+        };
+        Poll::Ready(AttemptResult { result, verdict })
     }
 
     /// Waits for a bulkhead permit, `wake_at`, a timeout or the caller's deadline, whichever comes
@@ -444,19 +542,25 @@ where
     fn handle_result(
         &mut self,
         shared: &Shared,
-        attempt_result: AttemptResult<T, E>,
+        AttemptResult { result, verdict }: AttemptResult<T, E>,
     ) -> Option<Result<T, CallError<E>>> {
         let others_reached_service = self.cancel_attempts();
-        let reached_service = attempt_result.reached_service || others_reached_service;
-        let classification = attempt_result.classification.for_attempt(reached_service);
+        let reached_service = verdict.reached_service || others_reached_service;
+        let classification = verdict.classification.for_attempt(reached_service);
+        let retry_after = verdict.retry_after;
+        let is_streamed = result.is_ok() && self.state.permits.is_streamed();
+
+        let is_success = result.is_ok() && classification == Classification::Success;
+        if is_success && !is_streamed && !verdict.may_answer_repeat {
+            self.state.on_success(shared, retry_after);
+            return result.ok().map(Ok);
+        }
 
         let summary = AttemptSummary {
-            reached_service,
-            is_rolled_back: false,
-            can_retry: self.consults_retry_policy(shared),
+            is_stopped_inside: matches!(verdict.source, Source::InnerRejection(_)),
+            ..AttemptSummary::new(reached_service, self.consults_retry_policy(shared))
         };
-        let retry_after = attempt_result.retry_after;
-        let next = if attempt_result.result.is_ok() && self.state.permits.is_streamed() {
+        let next = if is_streamed {
             self.state
                 .on_streamed_response(shared, classification, retry_after, summary)
         } else {
@@ -464,21 +568,32 @@ where
                 .on_attempt_result(shared, classification, retry_after, summary)
         };
 
-        let result = match attempt_result.result {
+        let outcome = verdict.inner_outcome().unwrap_or(classification.outcome());
+        let result = match result {
+            result if verdict.source == Source::Repeat && next == NextStep::Finish => {
+                let rejection = RejectReason::RepeatRefused.into();
+                let rejected = self.state.build_rejected(shared, &rejection);
+                Err(CallError::Rejected(rejected, result.err().map(Box::new)))
+            }
             Ok(value) => Ok(value),
             Err(error) => {
-                let outcome = self.state.combined_outcome(classification.outcome());
+                let outcome = self.state.combined_outcome(outcome);
                 Err(CallError::Inner(error, outcome, self.state.give_up_reason))
             }
         };
 
-        match next {
-            NextStep::Finish => Some(result),
-            NextStep::Retry => {
-                **self.last_error = result.err();
-                None
-            }
+        if next == NextStep::Retry {
+            **self.last_error = result.err();
+            return None;
         }
+
+        if !is_success || verdict.may_answer_repeat {
+            nesting::report(InnerResult {
+                may_answer_repeat: verdict.may_answer_repeat && verdict.source != Source::Repeat,
+                ..self.state.result(shared, outcome, retry_after)
+            });
+        }
+        Some(result)
     }
 
     /// Cancels any attempts in flight, and reports a rejection or timeout to the policies. Returns
@@ -489,12 +604,19 @@ where
         shared: &Shared,
         rejection: &PolicyRejection,
     ) -> Option<CallError<E>> {
-        let reached_service = self.cancel_attempts();
-        let summary = AttemptSummary {
-            reached_service,
-            is_rolled_back: reached_service && self.attempt_factory.is_rolled_back(),
-            can_retry: self.consults_retry_policy(shared),
+        let (reached_service, inner) = if rejection.reason.is_timeout() {
+            nesting::time_out(|| self.cancel_attempts())
+        } else {
+            (self.cancel_attempts(), None)
         };
+
+        let mut summary = AttemptSummary {
+            is_rolled_back: reached_service && self.attempt_factory.is_rolled_back(),
+            ..AttemptSummary::new(reached_service, self.consults_retry_policy(shared))
+        };
+        if let Some(inner) = inner {
+            self.state.amend(&mut summary, inner);
+        }
 
         let next = self.state.on_rejection(shared, rejection, summary);
         let rejected = self.state.build_rejected(shared, rejection);
@@ -505,7 +627,10 @@ where
         };
 
         match next {
-            NextStep::Finish => Some(error),
+            NextStep::Finish => {
+                self.state.report_rejection(shared, rejection.retry_after);
+                Some(error)
+            }
             NextStep::Retry => {
                 **self.last_error = Some(error);
                 None

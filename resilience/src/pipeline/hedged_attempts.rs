@@ -11,6 +11,8 @@ use std::task::{Context, Poll};
 
 use pin_project::pin_project;
 
+use super::nesting;
+
 /// The in-flight attempts of one call. There is more than one only if the call is hedged.
 ///
 /// The primary attempt is stored inline. Hedged attempts are rare, so they are boxed to keep the
@@ -52,6 +54,10 @@ impl<Fut> HedgedAttempts<Fut> {
     /// Stores `attempt` as the primary attempt, the one that hedged attempts race against.
     pub(super) fn start(self: Pin<&mut Self>, attempt: Fut) {
         self.project().primary.set(Some(attempt));
+    }
+
+    pub(super) const fn primary(&self) -> Option<&Fut> {
+        self.primary.as_ref()
     }
 
     /// Adds an attempt that runs concurrently with those in flight.
@@ -131,6 +137,8 @@ fn poll_hedges<Fut: Future>(
     reclaim: impl FnOnce(Pin<&mut Fut>) -> bool,
 ) -> Poll<FinishedAttempt<Fut::Output>> {
     for index in 0..hedges.len() {
+        // What has ended inside another attempt says nothing about this one.
+        nesting::clear_report();
         if let Poll::Ready(output) = hedges[index].as_mut().poll(cx) {
             let reached_service = reclaim(hedges.remove(index).as_mut());
             return Poll::Ready(FinishedAttempt {

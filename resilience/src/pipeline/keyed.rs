@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::builder::PipelineBuilder;
+use super::builder::{Idempotency, PipelineBuilder};
 use super::events::{EventBus, PipelineEvents};
 use super::name::PipelineName;
 use super::pipeline::{Pipeline, Shared};
@@ -131,12 +131,13 @@ impl<K: Hash + Eq> KeyedPipeline<K> {
             name: PipelineName::new(builder.name()),
             event_bus: Arc::clone(&event_bus),
             policies: Box::new([Policy::TooManyKeys { capacity }]),
-            idempotent: false,
+            idempotency: Idempotency::Unspecified,
             error_classifiers: ErrorClassifiers::default(),
             lints: Box::default(),
             needs_queue_delay: false,
             needs_start_time: false,
             retrier: None,
+            reloadable_id: None,
         });
 
         Ok(Self {

@@ -47,9 +47,12 @@ pub(crate) mod error;
 pub mod events;
 mod execution;
 mod hedged_attempts;
+mod inner_result;
 mod keyed;
 mod lint;
+mod loan;
 mod name;
+pub(crate) mod nesting;
 #[cfg_attr(
     not(all(feature = "stream", feature = "tonic")),
     allow(dead_code, reason = "each feature that streams uses a part")
@@ -63,6 +66,7 @@ mod policy_state;
 mod reloadable;
 mod retry_call;
 mod snapshot;
+mod timer_deferral;
 mod validate;
 
 pub use attempt::{Attempt, MakeAttempt, WithAttempt};

@@ -20,6 +20,7 @@ use super::call_state::{AttemptSummary, CallState, Stage};
 use super::classifier::Classify;
 use super::error::{RejectReason, Rejected};
 use super::events::EventKind;
+use super::nesting;
 use super::pipeline::Shared;
 use super::policy_state::{Completion, Policy};
 use crate::call_effect::Outcome;
@@ -122,7 +123,12 @@ impl OpenCall {
         poll_output: impl FnOnce(&mut Context<'_>) -> Poll<T>,
     ) -> Poll<Result<T, Rejected>> {
         let scope = self.deadline().map(|at| Deadline::at(at).enter_enforced());
+        // A finished call has no place to lend.
+        let entered = (!self.is_finished()).then(|| self.state.enter_attempt(&self.shared));
         let polled = poll_output(cx);
+        if let Some(entered) = entered {
+            self.state.leave_attempt(entered);
+        }
         drop(scope);
 
         if let Poll::Ready(output) = polled {
@@ -191,11 +197,15 @@ impl OpenCall {
 
     /// Classifies an error of the stream with the call's `classifier`, as that of an attempt is.
     pub(super) fn classify<T, E>(
-        &self,
+        &mut self,
         classifier: &impl Classify<T, E>,
         result: &Result<T, E>,
     ) -> Classification {
-        self.shared.classify(classifier, result)
+        let own = self.shared.classify_by_rule(classifier, result);
+        match self.state.adopt_report(own) {
+            Some(inner) => inner.classification,
+            None => own.unwrap_or_else(|| self.shared.classify(classifier, result)),
+        }
     }
 
     /// Reports how the stream ended to the policies, and releases the permits. Does nothing if the
@@ -211,11 +221,7 @@ impl OpenCall {
             self.renew_breaker_permit();
         }
 
-        let summary = AttemptSummary {
-            reached_service: true,
-            is_rolled_back: false,
-            can_retry: false,
-        };
+        let summary = AttemptSummary::new(true, false);
         self.state
             .on_attempt_result(&self.shared, classification, retry_after, summary);
     }
@@ -319,7 +325,9 @@ impl Drop for OpenCall {
         // Many callers read only the status, or stop at the item that they need. If their calls
         // were not counted, the breaker would see nothing but failures.
         let is_still_unanswered = self.waiting_since.is_some() && !self.has_delivered;
-        if is_still_unanswered || std::thread::panicking() {
+        if self.waiting_since.is_some() && nesting::is_timing_out() {
+            self.finish(Classification::Unknown, None);
+        } else if is_still_unanswered || std::thread::panicking() {
             self.state.cancel(&self.shared);
         } else {
             self.finish(Classification::Success, None);

@@ -1,5 +1,6 @@
 //! [`Permits`]: the permits and per-policy state that one call holds.
 
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use tokio::time::Instant;
 
 #[cfg(feature = "chaos")]
 use super::error::RejectReason;
+use super::loan::{Borrower, Loan};
 use super::policy_rejection::PolicyRejection;
 use crate::adaptive;
 use crate::breaker::{CallPermit, CircuitBreaker};
@@ -64,6 +66,12 @@ pub(super) struct ColdPermits {
     pub(super) is_streamed: bool,
     /// The expiry of the wait for a streamed response, if an idle timeout then takes over.
     pub(super) response_deadline: Option<Instant>,
+    /// The attempt's place, once a call inside it has entered the same pipeline.
+    pub(super) loan: Option<Arc<Loan>>,
+    /// Set if this is such a call.
+    pub(super) borrower: Option<Box<Borrower>>,
+    /// Whether it has passed the load shedder without being counted there.
+    pub(super) has_skipped_shedder: bool,
     /// The fault injected into the current attempt.
     #[cfg(feature = "chaos")]
     pub(super) chaos: Option<InjectedFault>,
@@ -191,9 +199,21 @@ impl Permits {
         }
     }
 
-    /// Polls for a bulkhead permit. If the call is not in the bulkhead queue, returns `Pending`
-    /// without registering the waker.
+    pub(super) fn borrower(&mut self) -> Option<&mut Borrower> {
+        self.cold.as_mut()?.borrower.as_deref_mut()
+    }
+
+    /// Polls for a bulkhead permit or a borrower's turn. If the call waits for neither, returns
+    /// `Pending` without registering the waker.
     pub(super) fn poll_queue(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), PolicyRejection>> {
+        if self
+            .borrower()
+            .is_some_and(|borrower| borrower.poll_turn(cx).is_ready())
+        {
+            self.take_bulkhead_waiter();
+            return Poll::Ready(Ok(()));
+        }
+
         let Some(ColdPermits {
             bulkhead_waiter: Some(waiter),
             ..
@@ -204,6 +224,7 @@ impl Permits {
 
         let acquired = ready!(waiter.poll_acquire(cx));
         self.take_bulkhead_waiter();
+        self.borrower().map(Borrower::stop_waiting);
         self.bulkhead = Some(acquired?);
         Poll::Ready(Ok(()))
     }
@@ -211,6 +232,10 @@ impl Permits {
     /// Removes the call from the bulkhead queue when its wait expires, and rejects it unless it has
     /// just been granted a permit. Does nothing if the call is not in that queue.
     pub(super) fn finish_wait(&mut self) -> Result<(), PolicyRejection> {
+        if let Some(rejection) = self.borrower().and_then(Borrower::stop_waiting) {
+            return Err(rejection);
+        }
+
         if let Some(mut waiter) = self.take_bulkhead_waiter() {
             self.bulkhead = Some(waiter.expire()?);
         }

@@ -4,15 +4,17 @@ use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
 
-use super::builder::PipelineBuilder;
+use super::builder::{Idempotency, PipelineBuilder};
 use super::call_future::CallFuture;
 use super::call_options::CallOptions;
 use super::classifier::Unclassified;
 use super::events::{EventBus, EventKind, PipelineEvents};
 use super::lint::Lint;
 use super::name::PipelineName;
+use super::nesting::PipelineId;
 use super::policy_state::Policy;
 use super::reloadable::{PolicyGuard, Reloadable};
+use crate::bulkhead::Bulkhead;
 use crate::clock::CachedNow;
 use crate::error_classifiers::ErrorClassifiers;
 use crate::logging;
@@ -45,7 +47,7 @@ pub(super) struct Shared {
     pub(super) name: PipelineName,
     pub(super) event_bus: Arc<EventBus>,
     pub(super) policies: Box<[Policy]>,
-    pub(super) idempotent: bool,
+    pub(super) idempotency: Idempotency,
     /// Classifies the errors of calls that have no classifier of their own.
     pub(super) error_classifiers: ErrorClassifiers,
     pub(super) lints: Box<[Lint]>,
@@ -55,9 +57,23 @@ pub(super) struct Shared {
     pub(super) needs_start_time: bool,
     /// The retry policy, if any. Each call that starts is recorded in its budget.
     pub(super) retrier: Option<Arc<Retrier>>,
+    /// The ID that all policy lists of a reloadable pipeline share.
+    pub(super) reloadable_id: Option<PipelineId>,
 }
 
 impl Shared {
+    #[inline]
+    pub(super) fn id(&self) -> PipelineId {
+        self.reloadable_id.unwrap_or_else(|| PipelineId::of(self))
+    }
+
+    pub(super) fn bulkhead(&self) -> Option<&Bulkhead> {
+        self.policies.iter().find_map(|policy| match policy {
+            Policy::Bulkhead(bulkhead) => Some(bulkhead),
+            _ => None,
+        })
+    }
+
     /// Tries to withdraw one hedged attempt from the retry policy's budget, or from the hedge's own
     /// budget if there is no retry policy.
     pub(super) fn try_withdraw_hedge(&self) -> bool {

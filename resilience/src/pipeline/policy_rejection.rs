@@ -21,6 +21,16 @@ pub(super) struct PolicyRejection {
 }
 
 impl RejectReason {
+    pub(crate) const fn is_timeout(self) -> bool {
+        matches!(
+            self,
+            Self::Timeout(_)
+                | Self::AttemptTimeout(_)
+                | Self::IdleTimeout(_)
+                | Self::DeadlineExceeded
+        )
+    }
+
     /// Classifies an attempt that ended with this rejection, for policies such as the circuit
     /// breaker. A timeout or an expired deadline is `Unknown`, an injected failure is `Unknown` or
     /// `Refused` as configured, and any other rejection is `Ignored`.
@@ -30,10 +40,7 @@ impl RejectReason {
             Self::Chaos(Outcome::Unknown) => Classification::Unknown,
             #[cfg(feature = "chaos")]
             Self::Chaos(_) => Classification::Refused,
-            Self::Timeout(_)
-            | Self::AttemptTimeout(_)
-            | Self::IdleTimeout(_)
-            | Self::DeadlineExceeded => Classification::Unknown,
+            _ if self.is_timeout() => Classification::Unknown,
             _ => Classification::Ignored,
         }
     }

@@ -1,5 +1,6 @@
 //! [`Policy`]: the runtime state of one policy in a pipeline.
 
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use super::builder::PolicySpec;
 use super::call_options::CallOptions;
 use super::error::RejectReason;
 use super::events::EventBus;
+use super::loan::Borrower;
 use super::permits::{Permits, RetryState};
 use super::pipeline::Shared;
 use super::policy_rejection::PolicyRejection;
@@ -26,6 +28,10 @@ use crate::rate_limit::{LeasedRateLimiter, RateLimiter};
 use crate::retry::Retrier;
 use crate::shed::LoadShedder;
 use crate::throttle::Throttle;
+
+/// How long a call inside the same pipeline waits for its turn, where no queue sets a limit. The
+/// call that has the turn may be waiting for this one.
+const MAX_WAIT_FOR_TURN: Duration = Duration::from_secs(10);
 
 /// A policy instance. Clones share its state.
 #[derive(Debug, Clone)]
@@ -231,6 +237,49 @@ impl Policy {
         Ok(None)
     }
 
+    /// Like [`acquire`](Self::acquire), for a call that may be inside an attempt through the same
+    /// pipeline.
+    pub(super) fn acquire_or_borrow(
+        &self,
+        shared: &Shared,
+        permits: &mut Permits,
+        options: &CallOptions,
+        now: &mut CachedNow,
+    ) -> Result<Option<Instant>, PolicyRejection> {
+        let limits_load = matches!(
+            self,
+            Self::Bulkhead(_) | Self::Adaptive(_) | Self::LoadShed(_) | Self::Throttle(_)
+        );
+        let has_turn = limits_load && permits.borrower().is_some_and(Borrower::try_take_turn);
+
+        let wake_at = if has_turn {
+            None
+        } else {
+            let acquired = self.acquire(shared, permits, options, now);
+            let Some(borrower) = permits.borrower() else {
+                return acquired;
+            };
+
+            let (wake_at, rejection) = match acquired {
+                // The call is a part of the trial that the attempt around it makes.
+                Err(PolicyRejection {
+                    reason: RejectReason::Breaker(BreakerState::HalfOpen),
+                    ..
+                }) => return Ok(None),
+                Ok(Some(wake_at)) if limits_load => (wake_at, None),
+                Err(rejection) if limits_load => {
+                    (now.deadline_after(MAX_WAIT_FOR_TURN), Some(rejection))
+                }
+                acquired => return acquired,
+            };
+            borrower.await_turn(rejection);
+            Some(wake_at)
+        };
+
+        permits.cold_mut().has_skipped_shedder |= matches!(self, Self::LoadShed(_));
+        Ok(wake_at)
+    }
+
     /// Admits a call to a rarely used policy. Not inlined, to reduce register pressure in
     /// `acquire`.
     #[inline(never)]
@@ -329,7 +378,12 @@ impl Policy {
                 Some(permit) => bulkhead.release(permit),
                 None => drop(permits.take_bulkhead_waiter()),
             },
-            Self::LoadShed(shedder) => shedder.release(),
+            Self::LoadShed(shedder) => {
+                let cold = permits.cold.as_mut();
+                if !cold.is_some_and(|cold| mem::take(&mut cold.has_skipped_shedder)) {
+                    shedder.release();
+                }
+            }
             Self::Throttle(throttler) => {
                 if let Some(permit) = permits.cold_mut().throttle.take() {
                     match completion.classification {

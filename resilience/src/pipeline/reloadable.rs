@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use super::builder::{PipelineBuilder, PolicySpec};
 use super::events::EventBus;
+use super::nesting::PipelineId;
 use super::pipeline::{Pipeline, PolicySource, Shared};
 use super::policy_state::Policy;
 use crate::config_error::ConfigError;
@@ -68,8 +69,9 @@ impl Pipeline {
     pub(crate) fn new_reloadable(builder: PipelineBuilder) -> Result<Self, ConfigError> {
         let event_bus = Arc::new(EventBus::new(builder.name()));
         let seed = builder.seed_or_random();
-        let shared =
+        let mut shared =
             builder.build_shared(&event_bus, |spec| Policy::new(spec, seed, &event_bus))?;
+        shared.reloadable_id = Some(PipelineId::of(&*event_bus));
 
         let reloadable = Reloadable {
             event_bus,
@@ -112,7 +114,8 @@ impl Pipeline {
             }
         };
 
-        let shared = builder.build_shared(event_bus, make_policy)?;
+        let mut shared = builder.build_shared(event_bus, make_policy)?;
+        shared.reloadable_id = previous.reloadable_id;
         reloadable.current.store(Arc::new(shared));
         *specs = builder.specs.clone();
         Ok(())

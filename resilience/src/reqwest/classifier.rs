@@ -12,14 +12,14 @@ use std::error::Error as _;
 use std::iter::successors;
 use std::time::Duration;
 
-use ::reqwest::Response;
+use ::reqwest::{Method, Response, StatusCode};
 use parking_lot::Mutex;
 use reqwest_middleware::{Error, Result};
 
 use super::error_ext::ErrorExt;
 use crate::call_effect::Outcome;
 use crate::classification::Classification;
-use crate::http::{classify_status, retry_after};
+use crate::http::{classify_status, refuses_repeat, retry_after};
 use crate::pipeline::Classify;
 
 /// A closure that replaces the default classification of the results for which it returns `Some`.
@@ -27,6 +27,7 @@ pub(super) type Override = dyn Fn(&Result<Response>) -> Option<Classification> +
 
 /// The classifier that decides which responses and errors of one HTTP request count as failures.
 pub(super) struct ResponseClassifier<'a> {
+    pub(super) method: Method,
     pub(super) custom: Option<&'a Override>,
     /// Set on each classification: to the status error of a 4xx or 5xx response, otherwise `None`.
     /// The pipeline drops a failed response before the next attempt, but a later rejection has to
@@ -59,6 +60,16 @@ impl Classify<Response, Error> for ResponseClassifier<'_> {
     fn retry_after(&self, result: &Result<Response>) -> Option<Duration> {
         let delay = retry_after(result.as_ref().ok()?.headers())?;
         self.classify(result).is_transient().then_some(delay)
+    }
+
+    fn may_answer_repeat(&self, result: &Result<Response>) -> bool {
+        let is_refusal = result
+            .as_ref()
+            .is_ok_and(|response| match response.status() {
+                StatusCode::NOT_FOUND | StatusCode::GONE => self.method == Method::DELETE,
+                status => refuses_repeat(status) && !self.method.is_safe(),
+            });
+        is_refusal && self.custom.is_none_or(|custom| custom(result).is_none())
     }
 }
 

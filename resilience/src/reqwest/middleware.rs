@@ -12,9 +12,10 @@ use super::attempt::AttemptFactory;
 use super::classifier::{Override, ResponseClassifier};
 use super::error_ext::rejection_error;
 use super::response::until_body_ends;
+use crate::call_effect::Outcome;
 use crate::classification::Classification;
 use crate::http::is_idempotent;
-use crate::pipeline::{CallError, CallFuture, CallOptions, KeyedPipeline, Pipeline};
+use crate::pipeline::{CallError, CallFuture, CallOptions, KeyedPipeline, Pipeline, Rejected};
 
 /// A [`Middleware`] that sends each request through a pipeline. Created by
 /// [`Pipeline::middleware`] or [`KeyedPipeline::middleware`]. Clones share the state of the
@@ -145,6 +146,7 @@ impl Middleware for PipelineMiddleware {
         let extensions = Mutex::new(extensions);
         let last_failure = Mutex::new(None);
         let classifier = ResponseClassifier {
+            method: request.method().clone(),
             custom: self.custom_classifier.as_deref(),
             last_failure: &last_failure,
         };
@@ -162,7 +164,13 @@ impl Middleware for PipelineMiddleware {
             .await;
         let result = result.map(|(response, call)| until_body_ends(response, call));
         result.map_err(|error| match error {
-            CallError::Inner(Error::Middleware(error), outcome, reason) => {
+            CallError::Inner(Error::Middleware(mut error), outcome, reason) => {
+                // An inner pipeline knows nothing of this one's earlier attempts.
+                if outcome == Outcome::Unknown
+                    && let Some(rejected) = error.downcast_mut::<Rejected>()
+                {
+                    rejected.outcome = outcome;
+                }
                 Error::Middleware(CallError::Inner(error, outcome, reason).flatten())
             }
             // Wrapping it to add the reason would make `is_timeout` and `is_connect` false.

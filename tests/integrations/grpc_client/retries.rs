@@ -198,3 +198,44 @@ async fn pushback_beyond_the_deadline_returns_the_status_at_once() {
     let pushback = status.metadata().get("grpc-retry-pushback-ms");
     assert_eq!(pushback.unwrap(), "61000");
 }
+
+#[tokio::test]
+async fn refusal_that_may_answer_a_repeat_is_unknown() {
+    let mut server = Server::start();
+    let pipeline = retrying().idempotent().build().unwrap();
+    let client = client(&pipeline, server.address);
+    let exists = || tonic::Status::already_exists("order 7");
+
+    let call = unary(&client, message("a"));
+    server.next().await.fail(exists());
+    assert_eq!(call.error().await.code(), Code::AlreadyExists);
+
+    let call = unary(&client, message("a"));
+    for status in [down(), exists(), exists()] {
+        server.next().await.fail(status);
+    }
+    assert_eq!(call.error().await.code(), Code::Unknown);
+}
+
+#[tokio::test]
+async fn rejection_by_an_inner_layer_is_no_failure() {
+    let mut server = Server::start();
+    let breaker = greenroom::resilience::CircuitBreakerConfig::consecutive_failures(1);
+    let inner = Pipeline::builder("host")
+        .circuit_breaker(breaker)
+        .build()
+        .unwrap();
+    let outer = retrying().non_idempotent().build().unwrap();
+    let client = client(&inner, server.address);
+
+    let call = unary(&client, message("a"));
+    server.next().await.fail(down());
+    call.error().await;
+
+    for _ in 0..3 {
+        let call = outer
+            .call(async || Err::<(), _>(client.clone().unary(message("a")).await.unwrap_err()));
+        call.await.unwrap_err();
+    }
+    assert_eq!(recorded(&outer), (0, 0));
+}

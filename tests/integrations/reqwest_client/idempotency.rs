@@ -1,11 +1,13 @@
 //! Which requests are sent again.
 
+use std::future::ready;
 use std::io;
 
 use axum::extract::Request;
 use futures::stream;
 use greenroom::resilience::pipeline::CallOptions;
-use greenroom::resilience::{HedgeConfig, Pipeline};
+use greenroom::resilience::reqwest::ErrorExt;
+use greenroom::resilience::{CircuitBreakerConfig, HedgeConfig, Outcome, Pipeline};
 use http::{Method, StatusCode};
 use reqwest::Body;
 
@@ -123,4 +125,53 @@ async fn get_is_hedged_and_post_is_not() {
 
     client.post(&server.url).send().await.unwrap();
     assert_eq!(server.take_requests(), 1);
+}
+
+#[tokio::test]
+async fn refusal_that_may_answer_a_repeat_is_an_unknown_outcome() {
+    for (method, status, is_ambiguous) in [
+        (Method::PUT, 409, true),
+        (Method::PUT, 412, true),
+        (Method::DELETE, 404, true),
+        (Method::PUT, 404, false),
+        (Method::GET, 412, false),
+    ] {
+        let answer = move |number| StatusCode::from_u16(if number == 1 { 502 } else { status });
+        let server = Server::start(move |number, _: Request| ready(answer(number).unwrap())).await;
+
+        let request = client(retrying()).request(method.clone(), &server.url);
+        let result = request
+            .send()
+            .await
+            .map(|response| response.status().as_u16());
+        let result = result.map_err(|error| error.rejected().unwrap().outcome());
+
+        let expected = if is_ambiguous {
+            Err(Outcome::Unknown)
+        } else {
+            Ok(status)
+        };
+        assert_eq!(result, expected, "{method}");
+    }
+}
+
+#[tokio::test]
+async fn inner_rejection_of_a_retry_is_not_counted_and_leaves_the_outcome_unknown() {
+    let server = Server::with_status(502).await;
+    let breaker = CircuitBreakerConfig::consecutive_failures(2);
+    let outer = retrying().circuit_breaker(breaker).build().unwrap();
+    let inner = middleware(with_breaker(Pipeline::builder("host")));
+    let client = stack(reqwest::Client::builder())
+        .with(outer.middleware())
+        .with(inner)
+        .build();
+
+    for expected in [Outcome::Unknown, Outcome::Refused, Outcome::Refused] {
+        let error = client.put(&server.url).send().await.unwrap_err();
+        let rejected = error.rejected().unwrap();
+        assert_eq!(
+            (rejected.pipeline(), rejected.outcome()),
+            ("host", expected)
+        );
+    }
 }

@@ -24,6 +24,7 @@ use crate::refs::ask::{Ask, OuterDeadline};
 use crate::refs::error::{AskError, SendError};
 use crate::refs::reply::Reply;
 use crate::refs::tell::Tell;
+use crate::time::DEFERRED_WAKEUP_DELAY;
 
 /// The attempt factory of a guarded ask.
 ///
@@ -120,6 +121,11 @@ where
         }
 
         outcome != Outcome::Refused
+    }
+
+    fn wakes_within(&self, attempt: &Self::Future) -> Option<Duration> {
+        let ask = attempt.ask.as_ref()?;
+        ask.has_deferred_timer().then_some(DEFERRED_WAKEUP_DELAY)
     }
 
     fn can_retry(&self) -> bool {

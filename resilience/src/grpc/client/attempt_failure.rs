@@ -12,6 +12,7 @@ use tonic::{Code, ConnectError, Status, TimeoutExpired};
 
 use crate::classification::Classification;
 use crate::grpc::Pushback;
+use crate::grpc::status_mapping::refuses_repeat;
 use crate::http::StatusClassifier;
 use crate::logging;
 use crate::pipeline::{CallError, Classify};
@@ -215,5 +216,11 @@ impl<T> Classify<T, Failure> for FailureClassifier {
 
     fn retry_after(&self, result: &Result<T, Failure>) -> Option<Duration> {
         result.as_ref().err()?.pushback?.delay()
+    }
+
+    fn may_answer_repeat(&self, result: &Result<T, Failure>) -> bool {
+        result.as_ref().is_err_and(|failure| {
+            !failure.classification.is_transient() && refuses_repeat(failure.status.code())
+        })
     }
 }

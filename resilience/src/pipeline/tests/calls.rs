@@ -174,3 +174,51 @@ async fn expired_deadline_rejects_without_calling() {
     assert_eq!(rejected.remaining, Some(ms(0)));
     assert_eq!(rejected.outcome(), Outcome::Refused);
 }
+
+#[tokio::test(start_paused = true)]
+async fn timeout_is_exact_whenever_its_call_begins_among_others() {
+    let call = async |(start, limit): (u64, u64)| {
+        sleep(ms(start)).await;
+        let pipeline = Pipeline::builder("shop")
+            .timeout(ms(limit))
+            .build()
+            .unwrap();
+
+        let started_at = Instant::now();
+        expect_rejected(pipeline.call(pending::<ServiceResult>).await);
+        assert_eq!(started_at.elapsed(), ms(limit), "after {start} ms");
+    };
+
+    let mut calls = tokio::task::JoinSet::new();
+    for start in [0, 1, 50, 99, 100, 101, 400] {
+        for limit in [1, 50, 99, 100, 101, 5_000] {
+            calls.spawn(call((start, limit)));
+        }
+    }
+    calls.join_all().await;
+}
+
+#[test]
+fn timeout_does_not_depend_on_a_runtime_that_its_thread_has_left() {
+    let pipeline = Pipeline::builder("shop")
+        .timeout(ms(5_000))
+        .build()
+        .unwrap();
+    let [first, second] = [(); 2].map(|()| {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        builder.enable_time().start_paused(true).build().unwrap()
+    });
+
+    let answer = async || {
+        sleep(ms(1)).await;
+        ServiceResult::Ok(7)
+    };
+    assert_eq!(first.block_on(pipeline.call(answer)), Ok(7));
+
+    second.block_on(async {
+        let started_at = Instant::now();
+        let call = pipeline.call(pending::<ServiceResult>);
+        expect_rejected(tokio::time::timeout(ms(9_000), call).await.unwrap());
+        assert_eq!(started_at.elapsed(), ms(5_000));
+    });
+}

@@ -16,6 +16,8 @@ mod errors;
 mod keyed;
 mod lints;
 mod make_attempt;
+mod nesting;
+mod nesting_law;
 mod options;
 mod overload;
 mod rate_limit;
