@@ -69,6 +69,14 @@ impl<A> Entry<A> {
         }
     }
 
+    /// Returns whether the member is active, and no probe of it is known to have failed. While a
+    /// partition heals, the other side's verdicts make suspects of members that nobody has missed.
+    pub(super) fn is_unaccused(&self) -> bool {
+        let suspicion = self.suspicion.as_ref();
+        self.state().is_active()
+            && suspicion.is_none_or(|suspicion| suspicion.accusers().is_empty())
+    }
+
     /// Returns the update that describes the member's current state.
     pub(super) fn to_update(&self) -> Update<A> {
         let incarnation = self.incarnation;

@@ -16,6 +16,7 @@ use super::machine::{Gossip, Phase, Timer};
 use super::member::MemberState;
 use super::member_table::LOCAL_INDEX;
 use super::message::{Body, BroadcastPayload, Route};
+use super::self_updates::BROADCAST_DRAIN_TIMEOUT;
 
 /// The number of broadcasts that may wait for acknowledgments. At this number, the owner of a
 /// [`Gossip`] must wait for [`Gossip::pending_broadcasts`] to fall.
@@ -223,6 +224,10 @@ impl<A: Clone + Eq> Gossip<A> {
         let end_seq = self.outbox.end_seq();
         if route.stream != self.outbox.stream || next_seq <= cursor.next_seq || next_seq > end_seq {
             return;
+        }
+
+        if self.timers.get(&Timer::Leave).is_some() {
+            self.timers.set(Timer::Leave, now + BROADCAST_DRAIN_TIMEOUT);
         }
 
         self.outbox.settle(cursor.next_seq, next_seq);

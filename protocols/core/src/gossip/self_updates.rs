@@ -24,8 +24,8 @@ use super::message::{Body, Side, Update};
 use super::metadata::Metadata;
 use super::suspicion::Suspicion;
 
-/// How long a leave waits for the members to acknowledge this node's broadcasts.
-const BROADCAST_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a leave waits for the next acknowledgment of this node's broadcasts.
+pub(super) const BROADCAST_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl<A: Clone + Eq> Gossip<A> {
     pub(super) fn apply_local_update(&mut self, now: Duration, id: &MemberId, update: &Update<A>) {
@@ -132,7 +132,11 @@ impl<A: Clone + Eq> Gossip<A> {
         let mut entries = self.table.iter();
         let first = entries.find(|entry| entry.state() == MemberState::Alive);
         Side {
-            member_count: self.table.alive_count() as u32,
+            member_count: self
+                .table
+                .iter()
+                .filter(|entry| entry.is_unaccused())
+                .count() as u32,
             first_member: first
                 .unwrap_or_else(|| self.table.local())
                 .member
