@@ -4,55 +4,79 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, stream};
+use greenroom::remote::Node;
 use greenroom::{Actor, ActorRef, ActorResult, Context, Topic};
 use greenroom_resilience::logging;
 use parking_lot::Mutex;
+use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{SetOnce, mpsc};
 use tokio::time::sleep;
 
 use super::MembershipEvent;
 
-/// The number of events that wait for the reader of a stream: as many as a default mailbox holds.
-const STREAM_CAPACITY: usize = 1_024;
+/// The number of broadcasts that wait for the reader of a stream: as many as a default mailbox has.
+const BROADCAST_CAPACITY: usize = 1_024;
+
+/// Likewise for changes, of which each member can cause several at once.
+const CHANGE_CAPACITY: usize = 4 * Node::MAX_PEERS;
 
 /// The time after which a stream that stays full is logged.
 const STALL_WARNING_DELAY: Duration = Duration::from_secs(10);
 
-/// Selects the events of a stream.
-type Filter = fn(&MembershipEvent) -> bool;
-
-type Reader = (Filter, mpsc::Sender<MembershipEvent>);
+/// The streams of one kind, or `None` once the last event has been passed on.
+type Readers = Mutex<Option<Vec<mpsc::Sender<MembershipEvent>>>>;
 
 /// Those who receive the events of one node.
 pub(super) struct Audience {
     pub(super) topic: Topic<MembershipEvent>,
-    /// The streams, or `None` once the last event has been passed on.
-    streams: Mutex<Option<Vec<Reader>>>,
+    change_readers: Readers,
+    broadcast_readers: Readers,
     /// Set when the membership ends, from when on nothing waits for a stream.
     ended: SetOnce<()>,
+}
+
+fn add_reader(
+    readers: &Readers,
+    capacity: usize,
+) -> impl Stream<Item = MembershipEvent> + Send + Unpin + use<> {
+    let (sender, mut receiver) = mpsc::channel(capacity);
+    if let Some(readers) = &mut *readers.lock() {
+        readers.retain(|reader| !reader.is_closed());
+        readers.push(sender);
+    }
+
+    stream::poll_fn(move |cx| receiver.poll_recv(cx))
 }
 
 impl Audience {
     pub(super) fn new(topic: Topic<MembershipEvent>) -> Self {
         Self {
             topic,
-            streams: Mutex::new(Some(Vec::new())),
+            change_readers: Mutex::new(Some(Vec::new())),
+            broadcast_readers: Mutex::new(Some(Vec::new())),
             ended: SetOnce::new(),
         }
     }
 
-    /// Returns a stream of the events from now on that `filter` accepts.
-    pub(super) fn stream(
-        &self,
-        filter: Filter,
-    ) -> impl Stream<Item = MembershipEvent> + Send + Unpin + use<> {
-        let (sender, mut receiver) = mpsc::channel(STREAM_CAPACITY);
-        if let Some(streams) = &mut *self.streams.lock() {
-            streams.retain(|(_, sender)| !sender.is_closed());
-            streams.push((filter, sender));
-        }
+    pub(super) fn changes(&self) -> impl Stream<Item = MembershipEvent> + Send + Unpin + use<> {
+        add_reader(&self.change_readers, CHANGE_CAPACITY)
+    }
 
-        stream::poll_fn(move |cx| receiver.poll_recv(cx))
+    pub(super) fn broadcasts(&self) -> impl Stream<Item = MembershipEvent> + Send + Unpin + use<> {
+        add_reader(&self.broadcast_readers, BROADCAST_CAPACITY)
+    }
+
+    /// Passes a change to its streams at once, so that no slow reader hides a failure from them.
+    pub(super) fn announce(&self, change: &MembershipEvent) {
+        if let Some(readers) = &mut *self.change_readers.lock() {
+            readers.retain(|reader| {
+                let sent = reader.try_send(change.clone());
+                if let Err(TrySendError::Full(_)) = sent {
+                    logging::warn!("a stream of membership events has ended, because it is full");
+                }
+                sent.is_ok()
+            });
+        }
     }
 
     pub(super) fn stop_waiting(&self) {
@@ -61,17 +85,12 @@ impl Audience {
     }
 
     async fn publish(&self, event: MembershipEvent) {
-        let readers: Vec<_> = (self.streams.lock().iter().flatten())
-            .filter(|(filter, _)| filter(&event))
-            .map(|(_, sender)| sender.clone())
-            .collect();
-
-        for reader in readers {
+        let readers = is_broadcast(&event).then(|| self.broadcast_readers.lock().clone());
+        for reader in readers.flatten().unwrap_or_default() {
             let warn_and_wait = async {
                 sleep(STALL_WARNING_DELAY).await;
                 logging::warn!(
-                    "a stream of membership events is full, and holds up the broadcasts of all \
-                     members; read it or drop it"
+                    "a stream of broadcasts is full, and holds up all members; read it or drop it"
                 );
                 std::future::pending::<!>().await
             };
@@ -121,8 +140,13 @@ impl Actor for EventRelay {
 
 impl Drop for EventRelay {
     fn drop(&mut self) {
-        let streams = self.audience.streams.lock().take();
-        drop(streams);
+        for readers in [
+            &self.audience.change_readers,
+            &self.audience.broadcast_readers,
+        ] {
+            let readers = readers.lock().take();
+            drop(readers);
+        }
     }
 }
 

@@ -268,6 +268,7 @@ impl GossipHost {
         }
 
         self.shared.changed.notify_waiters();
+        self.shared.audience.announce(&event);
         if self.backlog.len() < MAX_BACKLOG {
             self.backlog.push(event);
         }
@@ -354,7 +355,9 @@ impl Host for GossipHost {
             member.id.name, member.address, self.address
         ));
 
-        self.backlog.push(MembershipEvent::NameConflict(member));
+        let conflict = MembershipEvent::NameConflict(member);
+        self.shared.audience.announce(&conflict);
+        self.backlog.push(conflict);
         ctx.system().fail(failure);
         self.end(ctx);
         Ok(None)

@@ -167,18 +167,17 @@ impl Membership {
         self.shared.audience.topic.clone()
     }
 
-    /// Returns a stream of the [events](Self::events) that occur from now on. It ends when this
-    /// node has left.
-    ///
-    /// Once 1,024 events wait in it, it holds up the other receivers and the members that
-    /// broadcast. Drop a stream that you no longer read.
+    /// Returns a stream of the [events](Self::events) from now on, without the broadcasts. It ends
+    /// when this node has left, or if its reader falls behind by several thousand events.
     pub fn event_stream(&self) -> impl Stream<Item = MembershipEvent> + Send + Unpin + use<> {
-        self.shared.audience.stream(|_| true)
+        self.shared.audience.changes()
     }
 
     /// Returns a stream of the other members' [broadcasts](Self::broadcast) from now on, each with
-    /// its sender. It waits for its reader and ends as an [`event_stream`](Self::event_stream)
-    /// does.
+    /// its sender. It ends when this node has left.
+    ///
+    /// Once 1,024 wait in it, it holds up their senders, the other such streams and the topic of
+    /// [events](Self::events). Drop a stream that you no longer read.
     ///
     /// ```
     /// use futures::StreamExt;
@@ -193,7 +192,7 @@ impl Membership {
     pub fn broadcasts(
         &self,
     ) -> impl Stream<Item = (MemberId, BroadcastPayload)> + Send + Unpin + use<> {
-        let events = self.shared.audience.stream(event_relay::is_broadcast);
+        let events = self.shared.audience.broadcasts();
         events.filter_map(|event| {
             ready(match event {
                 MembershipEvent::BroadcastReceived(sender, payload) => Some((sender, payload)),

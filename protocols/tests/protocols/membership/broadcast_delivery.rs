@@ -77,7 +77,8 @@ fn shutdown_delivers_the_last_broadcasts_and_ends_the_streams() {
         let members = TestMembers::start(cluster).await;
         let [ann, bea] = ["ann", "bea"].map(|name| members.get(name));
         let own_events = ann.membership.event_stream();
-        let unread = bea.membership.event_stream();
+        let unread = bea.membership.broadcasts();
+        let mut changes = bea.membership.event_stream();
         let broadcasts = bea.membership.broadcasts();
 
         count_to(&ann.membership, 1_000).await;
@@ -93,6 +94,11 @@ fn shutdown_delivers_the_last_broadcasts_and_ends_the_streams() {
         // A full stream does not hold up its own node's shutdown.
         count_to(&members.get("cal").membership, 100).await;
         sleep(secs(1)).await;
+
+        // Nor does it hide a change.
+        cluster.kill("cal");
+        while !matches!(changes.next().await.unwrap(), MembershipEvent::Down(_)) {}
+
         bea.system.shutdown().await.expect("shutdown succeeds");
         assert_eq!(unread.count().await, 1_024);
     });
