@@ -101,11 +101,11 @@ impl Election {
     /// leadership over. The node keeps running, but does no such work until it is restarted, and
     /// leads only while no other node can.
     ///
-    /// Do not wait for this inside a task or a singleton, because it waits for them.
+    /// A task or a singleton that waits for this is cancelled after its grace period.
     ///
     /// # Cancel safety
     ///
-    /// If cancelled, they may have stopped while the node still leads. Call it again.
+    /// If cancelled, the resignation goes on.
     pub async fn resign(&self) {
         self.0.resign().await;
     }

@@ -5,8 +5,8 @@ use std::fmt;
 use std::future::{Future, IntoFuture};
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::task::{Poll, ready};
 use std::time::Duration;
 
@@ -513,7 +513,7 @@ impl SpawnOptions {
             .ok_or(SpawnError::NoRuntime)?;
 
         let task = match cell.header().gate() {
-            Some(gate) => gated_until_killed(gate, Arc::clone(&cell), task),
+            Some(gate) => gated_until_killed(gate, Arc::downgrade(&cell) as _, task),
             None => task,
         };
 
@@ -527,14 +527,13 @@ impl SpawnOptions {
     }
 }
 
-/// Makes the `task` of an actor wait for `gate`, except to be killed.
+/// Makes the `task` of an actor wait for `gate`, except to be killed. `cell` is weak, because the
+/// count of its references tells whether a keyed actor is unused.
 fn gated_until_killed(
     gate: Arc<dyn PollGate>,
-    cell: Arc<dyn AnyCell>,
+    cell: Weak<dyn AnyCell>,
     task: BoxFuture<'static, ()>,
 ) -> BoxFuture<'static, ()> {
-    // The count of its references tells whether a keyed actor is unused.
-    let cell = Arc::downgrade(&cell);
     let is_killed = move |cx: &std::task::Context<'_>| {
         cell.upgrade().is_none_or(|cell| {
             cell.register_waker(cx);

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::mem::replace;
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -71,8 +72,8 @@ struct State {
     /// Whether the node has resigned for good, whatever its `health`.
     has_resigned: bool,
     contact: Contact,
-    /// Until when this node counts as impaired, because its singleton has failed to start.
-    impaired_until: Option<Instant>,
+    /// When this node counts as impaired, because its singleton has failed to start.
+    impaired: Option<Range<Instant>>,
     /// The leases of the singletons.
     children: Vec<Weak<LeaderLease>>,
     /// Those of them that last exactly as long as this leadership.
@@ -104,7 +105,9 @@ impl State {
     }
 
     fn is_impaired(&self) -> bool {
-        self.impaired_until.is_some_and(|end| Instant::now() < end)
+        self.impaired
+            .as_ref()
+            .is_some_and(|time| time.contains(&Instant::now()))
     }
 
     fn must_stop(&self, work: Work) -> bool {
@@ -294,8 +297,8 @@ impl LeaderLease {
         self.state.lock().contact = contact;
     }
 
-    pub(super) fn set_impaired_until(&self, time: Option<Instant>) {
-        self.state.lock().impaired_until = time;
+    pub(super) fn set_impaired(&self, time: Option<Range<Instant>>) {
+        self.state.lock().impaired = time;
     }
 
     /// Returns whether this lease's singleton has recently failed to start on this node.

@@ -42,6 +42,12 @@ const START_PATIENCE: Duration = Duration::from_secs(10);
 /// For how long after that this node leaves the singleton to the others.
 const START_COOLDOWN: Duration = Duration::from_secs(60);
 
+/// Likewise for a single start that does not end.
+const HANG_PATIENCE: Duration = Duration::from_secs(60);
+
+/// It may only have been slow, so it must have the time to finish on the last node.
+const HANG_COOLDOWN: Duration = Duration::from_hours(1);
+
 /// Notices that an instance keeps failing to start. One that starts and then fails in a handler
 /// stays, because its mailbox would be lost, and the cause is more likely in a message.
 struct Starts {
@@ -54,13 +60,17 @@ impl Starts {
     fn record_attempt(&self) {
         let now = Instant::now();
         if now - *self.trying_since.lock().get_or_insert(now) >= START_PATIENCE {
-            self.lease.set_impaired_until(Some(now + START_COOLDOWN));
+            self.lease.set_impaired(Some(now..now + START_COOLDOWN));
+        } else if !self.lease.is_impaired() {
+            let hung_at = now + HANG_PATIENCE;
+            self.lease
+                .set_impaired(Some(hung_at..hung_at + HANG_COOLDOWN));
         }
     }
 
     fn record_success(&self) {
         *self.trying_since.lock() = None;
-        self.lease.set_impaired_until(None);
+        self.lease.set_impaired(None);
     }
 }
 
@@ -222,9 +232,10 @@ async fn lead<M: RemoteMessage>(
             sleep(delay).await;
             election.wait_for_leadership().await
         };
-        let leadership = match select(pin!(lease.must_stop(work)), pin!(elected)).await {
-            Either::Right((Ok(leadership), _)) => leadership,
-            _ => return,
+        let Either::Right((Ok(leadership), _)) =
+            select(pin!(lease.must_stop(work)), pin!(elected)).await
+        else {
+            return;
         };
         let Some(running) = lease.start_work(work, stop_grace) else {
             return;
@@ -255,6 +266,11 @@ async fn lead<M: RemoteMessage>(
         actor.kill();
         join(announcer.terminated(), actor.terminated()).await;
         drop(running);
+
+        // A start that was interrupted does not hang.
+        if !election.lease.is_impaired() {
+            election.lease.set_impaired(None);
+        }
 
         delay = if has_ended {
             RESTART_DELAY

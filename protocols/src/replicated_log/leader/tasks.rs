@@ -143,10 +143,17 @@ impl LeaderElection {
     ///
     /// # Cancel safety
     ///
-    /// If cancelled, they may have stopped while the node still leads. Call it again.
+    /// If cancelled, the resignation goes on.
     pub async fn resign(&self) {
-        self.lease.stop_all_work().await;
-        (self.resign)().await;
+        // The caller may be one of the tasks that are stopped.
+        let election = self.clone();
+        let resignation = self.system.spawn_task(async move {
+            election.lease.stop_all_work().await;
+            (election.resign)().await;
+        });
+
+        // It fails only if the runtime is shutting down.
+        let _ = resignation.await;
     }
 
     /// Returns the leader as last known to this node, which may be out of date.

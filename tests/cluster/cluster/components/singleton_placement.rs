@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join_all, pending};
 use greenroom::prelude::*;
 use greenroom::replicated_log::Leadership;
 use greenroom::testkit::ClusterFault::{Crash, Delay};
@@ -24,6 +24,8 @@ struct World {
     instances: Mutex<Vec<(usize, u64)>>,
     /// The nodes on which `started` fails.
     broken: Mutex<BTreeSet<usize>>,
+    /// The nodes on which it never returns.
+    hanging: Mutex<BTreeSet<usize>>,
     /// Each time that some of its code has run, and whether the lease was valid then.
     steps: Mutex<Vec<(Instant, bool)>>,
 }
@@ -64,7 +66,11 @@ impl Actor for Helper {
 #[actor(remote = "shop/exporter@1")]
 impl Exporter {
     #[started]
-    fn open(&mut self) -> ActorResult {
+    async fn open(&mut self) -> ActorResult {
+        if self.world.hanging.lock().contains(&self.node) {
+            pending::<()>().await;
+        }
+
         if self.world.broken.lock().contains(&self.node) {
             return Err(Failure::message("no such volume"));
         }
@@ -287,4 +293,33 @@ async fn node_that_resigns_hands_its_work_over_and_stays_ready() {
     assert_eq!(leader_of(&nodes[0]).await, next);
     assert!(task.is_finished());
     wait_until_ready(&nodes).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
+async fn singleton_whose_start_hangs_moves_on() {
+    let nodes = start_nodes().await;
+    let leader = leader_of(&nodes[0]).await;
+    let world = Arc::<World>::default();
+    world.hanging.lock().insert(leader);
+    let exporters = join_all(nodes.iter().map(|node| start(node, "exporter", &world))).await;
+
+    sleep(70 * SECOND).await;
+    let host = exporters[0].host().await.unwrap();
+    assert_eq!(world.hosts(), [leader, host]);
+}
+
+#[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
+async fn task_can_resign_for_its_node() {
+    let nodes = start_nodes().await;
+    let leader = leader_of(&nodes[0]).await;
+    let election = nodes[0].election().await.unwrap();
+    let own = election.clone();
+    election
+        .while_leading(async move |_| own.resign().await)
+        .await;
+
+    sleep(5 * SECOND).await;
+    assert_ne!(leader_of(&nodes[0]).await, leader);
 }
