@@ -223,7 +223,7 @@ impl AdaptiveLimiterCore {
             return;
         }
 
-        let window = self.window.get_or_insert(Window {
+        let window = self.window.get_or_insert_with(|| Window {
             started_at: now,
             failed: 0,
             latencies: Latencies::default(),

@@ -36,7 +36,7 @@ impl<B, E> Classify<Response<B>, E> for StatusClassifier {
     }
 
     fn retry_after(&self, result: &Result<Response<B>, E>) -> Option<Duration> {
-        if !self.classify(result).is_failure() {
+        if !self.classify(result).is_failure() && !self.may_answer_repeat(result) {
             return None;
         }
         retry_after(result.as_ref().ok()?.headers())

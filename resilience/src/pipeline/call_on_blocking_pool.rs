@@ -368,9 +368,9 @@ where
         let deadline = Deadline::current();
         let span = Span::current();
         let operation = Arc::clone(&self.operation);
-        let pipeline = self.call.shared.id();
+        let attempt = nesting::enclosing().expect("an attempt is made inside its scope");
         let operation = move || {
-            let _attempt = AttemptScope::enter(pipeline, None);
+            let _attempt = AttemptScope::enter(attempt, None);
             let result = match deadline {
                 Some(deadline) => span.in_scope(|| deadline.sync_scope(&*operation)),
                 None => span.in_scope(&*operation),

@@ -11,7 +11,7 @@ use super::error::{RejectReason, Rejected};
 use super::events::EventKind;
 use super::inner_result::InnerResult;
 use super::loan::Borrower;
-use super::nesting::{self, AttemptScope};
+use super::nesting::{self, AttemptScope, Enclosing};
 use super::permits::{Deadlines, Permits};
 use super::pipeline::Shared;
 use super::policy_rejection::PolicyRejection;
@@ -37,6 +37,8 @@ pub(super) struct CallState {
     any_outcome_unknown: bool,
     /// Whether any finished attempt may have reached the service.
     any_reached_service: bool,
+    /// Whether the timeout of an enclosing attempt counts as a failure of this call.
+    pub(super) shares_outer_timeout: bool,
     /// How the latest attempt was classified, or `None` if the call was rejected instead.
     last_classification: Option<Classification>,
     /// Why the retry policy ended the call, once it has.
@@ -81,6 +83,13 @@ impl AttemptSummary {
     }
 }
 
+/// Whether an attempt has awaited anything yet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum AttemptPoll {
+    First,
+    Later,
+}
+
 /// The scopes in which the code of an attempt runs.
 pub(super) struct Entered {
     _deadline: Option<ScopeGuard>,
@@ -117,6 +126,7 @@ impl CallState {
             attempts: 0,
             any_outcome_unknown: false,
             any_reached_service: false,
+            shares_outer_timeout: false,
             last_classification: None,
             give_up_reason: None,
             stage: Stage::Admitting,
@@ -141,10 +151,21 @@ impl CallState {
     /// Continues [`admit`](Self::admit), from the first policy that the call has not passed yet.
     #[inline(never)]
     pub(super) fn resume_admission(&mut self, shared: &Shared) -> Result<(), PolicyRejection> {
-        if self.depth == 0
-            && let Some(loan) = nesting::enclosing_loan(shared.id())
-        {
-            self.permits.cold_mut().borrower = Some(Box::new(Borrower::new(loan)));
+        if let Some(enclosing) = nesting::enclosing().filter(|_| self.depth == 0) {
+            self.shares_outer_timeout = enclosing.shares_timeout;
+            if enclosing.is_non_idempotent {
+                self.options.idempotent = Some(false);
+            }
+
+            if let Some(loan) = nesting::enclosing_loan(shared.id()) {
+                self.permits.cold_mut().borrower = Some(Box::new(Borrower::new(loan)));
+            }
+        }
+
+        // A wait can end just as the time is up, which leaves none for an attempt.
+        let deadline = self.permits.deadline().filter(|_| self.depth > 0);
+        if deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+            return Err(self.timeout_rejection(shared));
         }
 
         self.admit_from::<true>(shared, self.depth)
@@ -325,19 +346,31 @@ impl CallState {
     /// Makes the running code a part of the attempt until [`leave_attempt`](Self::leave_attempt),
     /// so that nested calls know of it, and inherit the call's earliest timeout as their deadline.
     #[inline]
-    pub(super) fn enter_attempt(&mut self, shared: &Shared) -> Entered {
+    pub(super) fn enter_attempt(&mut self, shared: &Shared, poll: AttemptPoll) -> Entered {
+        let only_delegates = self.options.closure == Closure::OnlyInnerCall;
+        let attempt = Enclosing {
+            pipeline: shared.id(),
+            shares_timeout: only_delegates || poll == AttemptPoll::First,
+            is_non_idempotent: only_delegates
+                && self.options.idempotency(shared) == Idempotency::NonIdempotent,
+        };
+
         let deadline = self.permits.final_deadline();
         let loan = self.permits.cold.as_mut().and_then(|cold| cold.loan.take());
         Entered {
             _deadline: deadline.map(|deadline| Deadline::at(deadline).enter_enforced()),
-            attempt: AttemptScope::enter(shared.id(), loan),
+            attempt: AttemptScope::enter(attempt, loan),
         }
     }
 
     #[inline]
     pub(super) fn leave_attempt(&mut self, entered: Entered) {
-        if let Some(loan) = entered.attempt.leave() {
-            self.permits.cold_mut().loan = Some(loan);
+        let (loan, forbids_repeat) = entered.attempt.leave();
+        if loan.is_some() {
+            self.permits.cold_mut().loan = loan;
+        }
+        if forbids_repeat {
+            self.forbid_repeat();
         }
     }
 
@@ -428,6 +461,9 @@ impl CallState {
         let event = || EventKind::from_rejection(*reason, retry_after);
         shared.event_bus.emit(reason.policy(), event);
 
+        // The service may have asked one hedged attempt for a delay, before the others timed out.
+        let hedge = self.permits.hedge();
+        let retry_after = retry_after.or_else(|| hedge?.pushback_remaining(Instant::now()));
         self.on_cut_short(shared, reason.classification(), retry_after, summary)
     }
 
@@ -641,19 +677,15 @@ impl CallState {
         self.any_outcome_unknown && self.options.idempotency(shared) == Idempotency::NonIdempotent
     }
 
-    /// Returns what an attempt takes over from the inner call with which it has ended.
-    #[cold]
-    pub(super) fn adopt_report(&mut self, own: Option<Classification>) -> Option<InnerResult> {
-        let inner = nesting::take_report()?;
-        self.heed_idempotency(inner);
-        inner.adopt(self.options.closure, own)
+    pub(super) const fn closure(&self) -> Closure {
+        self.options.closure
     }
 
-    /// Repeating an attempt would repeat the calls inside it.
-    const fn heed_idempotency(&mut self, inner: InnerResult) {
-        if inner.forbids_repeat {
-            self.options.idempotent = Some(false);
-        }
+    /// Repeating an attempt would repeat a call inside it that must not be.
+    #[cold]
+    const fn forbid_repeat(&mut self) {
+        self.options.idempotent = Some(false);
+        self.any_outcome_unknown = true;
     }
 
     pub(super) fn record_outcome(&mut self, outcome: Outcome) {
@@ -662,7 +694,10 @@ impl CallState {
 
     /// Amends the `summary` of attempts that have timed out with how far the calls inside had got.
     pub(super) fn amend(&mut self, summary: &mut AttemptSummary, inner: InnerResult) {
-        self.heed_idempotency(inner);
+        if inner.forbids_repeat {
+            self.forbid_repeat();
+        }
+
         summary.is_stopped_inside = !inner.attempted;
         if self.options.closure == Closure::OnlyInnerCall {
             summary.reached_service = inner.reached_service;
@@ -676,7 +711,15 @@ impl CallState {
         if let Some(inner) = inner {
             self.amend(&mut summary, inner);
         }
-        self.on_cut_short(shared, Classification::Unknown, None, summary);
+
+        // A call that has only had the rest of the time says nothing about its service.
+        let classification = if self.shares_outer_timeout {
+            Classification::Unknown
+        } else {
+            self.any_outcome_unknown |= self.was_attempted();
+            Classification::Ignored
+        };
+        self.on_cut_short(shared, classification, None, summary);
 
         let result = self.result(shared, Outcome::Refused, None);
         let sibling = nesting::take_report();

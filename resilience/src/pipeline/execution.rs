@@ -23,8 +23,8 @@ use pin_project::pin_project;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::attempt::MakeAttempt;
-use super::call_options::CallOptions;
-use super::call_state::{AttemptSummary, CallState, NextStep, Stage, TimerAction};
+use super::call_options::{CallOptions, Closure};
+use super::call_state::{AttemptPoll, AttemptSummary, CallState, NextStep, Stage, TimerAction};
 use super::classifier::Classify;
 use super::error::{CallError, RejectReason};
 use super::hedged_attempts::{FinishedAttempt, HedgedAttempts};
@@ -103,11 +103,22 @@ impl Verdict {
         }
     }
 
-    fn adopt(&mut self, inner: InnerResult) {
-        self.classification = inner.classification;
+    /// Takes over what it can from the inner call with which the attempt has ended.
+    #[cold]
+    fn adopt_report(&mut self, closure: Closure, own: Option<Classification>) {
+        let Some(inner) = nesting::take_report() else {
+            return;
+        };
+
+        // Whoever classifies the result, these can only hold a repeat back or report it.
         self.retry_after = self.retry_after.max(inner.retry_after);
-        self.reached_service = inner.reached_service;
         self.may_answer_repeat |= inner.may_answer_repeat;
+
+        let Some(inner) = inner.adopt(closure, own) else {
+            return;
+        };
+        self.classification = inner.classification;
+        self.reached_service = inner.reached_service;
         self.source = if inner.attempted {
             Source::InnerAttempt(inner.outcome)
         } else {
@@ -374,7 +385,7 @@ where
         shared: &Shared,
         cx: &mut Context<'_>,
     ) -> Poll<AttemptResult<T, E>> {
-        let entered = self.state.enter_attempt(shared);
+        let entered = self.state.enter_attempt(shared, AttemptPoll::First);
         let attempt = self.make_attempt(shared);
         self.attempts.as_mut().start(attempt);
         let polled = self.poll_attempts(cx);
@@ -462,7 +473,7 @@ where
     }
 
     fn start_hedge(&mut self, shared: &Shared) {
-        let entered = self.state.enter_attempt(shared);
+        let entered = self.state.enter_attempt(shared, AttemptPoll::Later);
         let attempt = self.make_attempt(shared);
         self.state.leave_attempt(entered);
         self.attempts.as_mut().push_hedge(attempt);
@@ -474,7 +485,7 @@ where
         shared: &Shared,
         cx: &mut Context<'_>,
     ) -> Poll<AttemptResult<T, E>> {
-        let entered = self.state.enter_attempt(shared);
+        let entered = self.state.enter_attempt(shared, AttemptPoll::Later);
         let polled = self.poll_attempts(cx);
         self.state.leave_attempt(entered);
         self.classify_result(shared, polled)
@@ -510,9 +521,7 @@ where
         let verdict = if nesting::has_report() {
             let own = shared.classify_by_rule(classifier, &result);
             let mut verdict = verdict(own.unwrap_or(Classification::Unknown));
-            if let Some(inner) = self.state.adopt_report(own) {
-                verdict.adopt(inner);
-            }
+            verdict.adopt_report(self.state.closure(), own);
             verdict
         } else {
             verdict(shared.classify(classifier, &result))
@@ -568,7 +577,9 @@ where
                 .on_attempt_result(shared, classification, retry_after, summary)
         };
 
-        let outcome = verdict.inner_outcome().unwrap_or(classification.outcome());
+        let outcome = verdict
+            .inner_outcome()
+            .unwrap_or_else(|| classification.outcome());
         let result = match result {
             result if verdict.source == Source::Repeat && next == NextStep::Finish => {
                 let rejection = RejectReason::RepeatRefused.into();

@@ -50,7 +50,6 @@ impl InnerResult {
         Some(Self {
             outcome,
             reached_service: true,
-            may_answer_repeat: false,
             ..self
         })
     }

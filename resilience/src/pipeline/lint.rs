@@ -88,6 +88,13 @@ pub enum Lint {
         /// The size of the bulkhead's queue.
         max_queued: usize,
     },
+    /// Hedged attempts do not count against the rate limit. Lower the limit by the share of the
+    /// hedge's budget, or remove the hedge.
+    #[error("rate_limit: one permit covers up to {max_attempts} hedged attempts")]
+    HedgesBypassRateLimit {
+        /// The maximum number of attempts that a call can make at once with one permit.
+        max_attempts: u32,
+    },
     /// Calls time out before they reach the circuit breaker's slow-call threshold.
     #[error(
         "circuit_breaker: slow-call threshold of {threshold:?} is not below the {policy} \
@@ -217,7 +224,7 @@ impl LintContext<'_> {
                     let max_attempts = retry.attempt_limit();
                     warnings.push(Lint::RetriesBypassRateLimit { max_attempts });
                 }
-                warnings.extend(self.specs[index..].iter().find_map(lint_later_queue));
+                warnings.extend(self.specs[index..].iter().filter_map(lint_after_rate_limit));
             }
             PolicySpec::Breaker(breaker) => {
                 if let Some(threshold) = breaker.slow_call_threshold()
@@ -357,13 +364,19 @@ impl LintContext<'_> {
     }
 }
 
-fn lint_later_queue(spec: &PolicySpec) -> Option<Lint> {
-    let PolicySpec::Bulkhead(bulkhead) = spec else {
-        return None;
-    };
-
-    let (_, max_queued) = bulkhead.limits();
-    (max_queued > 0).then_some(Lint::QueueBypassesRateLimit { max_queued })
+/// Reports `spec` if it lets requests reach the service faster than an outer rate limit allows.
+fn lint_after_rate_limit(spec: &PolicySpec) -> Option<Lint> {
+    match spec {
+        PolicySpec::Bulkhead(bulkhead) => {
+            let (_, max_queued) = bulkhead.limits();
+            (max_queued > 0).then_some(Lint::QueueBypassesRateLimit { max_queued })
+        }
+        PolicySpec::Hedge(hedge) => {
+            let max_attempts = hedge.attempt_limit();
+            (max_attempts > 1).then_some(Lint::HedgesBypassRateLimit { max_attempts })
+        }
+        _ => None,
+    }
 }
 
 fn lint_max_elapsed(retry: &RetryConfig) -> Option<Lint> {

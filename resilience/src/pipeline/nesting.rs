@@ -23,13 +23,15 @@ use super::loan::Loan;
 type LazyLoan = Option<Arc<Loan>>;
 
 thread_local! {
-    /// The pipeline of the innermost attempt that is being polled.
-    static PIPELINE: Cell<Option<PipelineId>> = const { Cell::new(None) };
+    /// The innermost attempt that is being polled.
+    static ENCLOSING: Cell<Option<Enclosing>> = const { Cell::new(None) };
     /// That attempt's loan. It is `None` again when the attempt is left, so nothing leaks.
     static LOAN: Cell<ManuallyDrop<LazyLoan>> = const { Cell::new(ManuallyDrop::new(None)) };
     /// The attempts around that one, outermost first.
     static OUTER: RefCell<Vec<(PipelineId, LazyLoan)>> = const { RefCell::new(Vec::new()) };
     static REPORT: Cell<Option<InnerResult>> = const { Cell::new(None) };
+    /// Whether a call inside the innermost attempt has ended in this poll, and forbids a repeat.
+    static FORBIDS_REPEAT: Cell<bool> = const { Cell::new(false) };
     static IS_TIMING_OUT: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -44,30 +46,42 @@ impl PipelineId {
     }
 }
 
+/// An attempt, as a call that begins inside it sees it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Enclosing {
+    pub(super) pipeline: PipelineId,
+    /// Whether such a call has all of the attempt's time, and so is to blame for its timeout.
+    pub(super) shares_timeout: bool,
+    /// Whether such a call is all of an attempt that was declared not to be idempotent.
+    pub(super) is_non_idempotent: bool,
+}
+
 /// The time in which an attempt is polled. It must end within the same poll.
 #[must_use = "the scope ends as soon as it is dropped"]
 pub(super) struct AttemptScope {
-    outer: Option<PipelineId>,
+    outer: Option<Enclosing>,
+    outer_forbids_repeat: bool,
 }
 
 impl AttemptScope {
-    /// Enters an attempt through `pipeline`, with the `loan` that its previous poll has left.
+    /// Enters `attempt`, with the `loan` that its previous poll has left.
     #[inline]
-    pub(super) fn enter(pipeline: PipelineId, loan: LazyLoan) -> Self {
-        let outer = PIPELINE.replace(Some(pipeline));
-        if let Some(outer) = outer {
-            suspend(outer);
-        }
+    pub(super) fn enter(attempt: Enclosing, loan: LazyLoan) -> Self {
+        let outer = ENCLOSING.replace(Some(attempt));
+        let outer_forbids_repeat = outer.is_some_and(|outer| suspend(outer.pipeline));
 
         replace_loan(loan);
         clear_report();
-        Self { outer }
+        Self {
+            outer,
+            outer_forbids_repeat,
+        }
     }
 
-    /// Returns the attempt's loan, if its pipeline has been entered again.
+    /// Returns the attempt's loan, and whether a call inside it forbids a repeat.
     #[inline]
-    pub(super) fn leave(self) -> LazyLoan {
-        replace_loan(None)
+    pub(super) fn leave(self) -> (LazyLoan, bool) {
+        (replace_loan(None), FORBIDS_REPEAT.get())
     }
 }
 
@@ -75,9 +89,10 @@ impl Drop for AttemptScope {
     #[inline]
     fn drop(&mut self) {
         replace_loan(None);
-        PIPELINE.set(self.outer);
-        if self.outer.is_some() {
-            resume();
+        ENCLOSING.set(self.outer);
+        match self.outer {
+            Some(_) => resume(self.outer_forbids_repeat),
+            None => FORBIDS_REPEAT.set(false),
         }
     }
 }
@@ -87,25 +102,33 @@ fn replace_loan(loan: LazyLoan) -> LazyLoan {
     ManuallyDrop::into_inner(LOAN.replace(ManuallyDrop::new(loan)))
 }
 
+/// Sets the state of the attempt through `outer` aside, and returns whether it forbids a repeat.
 #[inline(never)]
-fn suspend(outer: PipelineId) {
+fn suspend(outer: PipelineId) -> bool {
     OUTER.with_borrow_mut(|attempts| attempts.push((outer, replace_loan(None))));
+    FORBIDS_REPEAT.take()
 }
 
 #[inline(never)]
-fn resume() {
+fn resume(forbids_repeat: bool) {
     let (_, loan) = OUTER.with_borrow_mut(Vec::pop).expect("it was suspended");
     replace_loan(loan);
+    FORBIDS_REPEAT.update(|inner| inner || forbids_repeat);
+}
+
+#[inline]
+pub(super) fn enclosing() -> Option<Enclosing> {
+    ENCLOSING.get()
 }
 
 #[inline]
 pub(super) fn is_inside_attempt() -> bool {
-    PIPELINE.get().is_some()
+    enclosing().is_some()
 }
 
 /// Returns the loan of the nearest attempt through `pipeline` around the running code.
 pub(super) fn enclosing_loan(pipeline: PipelineId) -> Option<Arc<Loan>> {
-    if PIPELINE.get()? == pipeline {
+    if enclosing()?.pipeline == pipeline {
         let loan = replace_loan(None).unwrap_or_default();
         replace_loan(Some(Arc::clone(&loan)));
         return Some(loan);
@@ -117,9 +140,17 @@ pub(super) fn enclosing_loan(pipeline: PipelineId) -> Option<Arc<Loan>> {
     })
 }
 
-/// Tells the enclosing attempt how a call has ended, in place of any earlier one.
+/// Tells the enclosing attempt how a call has ended, in place of any earlier one. A rejection does
+/// not hide a failure, however.
 pub(super) fn report(result: InnerResult) {
-    REPORT.set(Some(result));
+    if result.forbids_repeat && is_inside_attempt() {
+        FORBIDS_REPEAT.set(true);
+    }
+
+    let failure = REPORT
+        .get()
+        .filter(|earlier| earlier.classification.is_failure());
+    REPORT.set(failure.filter(|_| !result.attempted).or(Some(result)));
 }
 
 #[inline]

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 
-use super::call_state::{AttemptSummary, CallState, Stage};
+use super::call_state::{AttemptPoll, AttemptSummary, CallState, Stage};
 use super::classifier::Classify;
 use super::error::{RejectReason, Rejected};
 use super::events::EventKind;
@@ -124,7 +124,8 @@ impl OpenCall {
     ) -> Poll<Result<T, Rejected>> {
         let scope = self.deadline().map(|at| Deadline::at(at).enter_enforced());
         // A finished call has no place to lend.
-        let entered = (!self.is_finished()).then(|| self.state.enter_attempt(&self.shared));
+        let entered = (!self.is_finished())
+            .then(|| self.state.enter_attempt(&self.shared, AttemptPoll::Later));
         let polled = poll_output(cx);
         if let Some(entered) = entered {
             self.state.leave_attempt(entered);
@@ -197,12 +198,12 @@ impl OpenCall {
 
     /// Classifies an error of the stream with the call's `classifier`, as that of an attempt is.
     pub(super) fn classify<T, E>(
-        &mut self,
+        &self,
         classifier: &impl Classify<T, E>,
         result: &Result<T, E>,
     ) -> Classification {
         let own = self.shared.classify_by_rule(classifier, result);
-        match self.state.adopt_report(own) {
+        match nesting::take_report().and_then(|inner| inner.adopt(self.state.closure(), own)) {
             Some(inner) => inner.classification,
             None => own.unwrap_or_else(|| self.shared.classify(classifier, result)),
         }
@@ -224,6 +225,11 @@ impl OpenCall {
         let summary = AttemptSummary::new(true, false);
         self.state
             .on_attempt_result(&self.shared, classification, retry_after, summary);
+
+        if classification.is_failure() {
+            let outcome = classification.outcome();
+            nesting::report(self.state.result(&self.shared, outcome, retry_after));
+        }
     }
 
     /// Returns whether the call has released its permits.
@@ -325,7 +331,8 @@ impl Drop for OpenCall {
         // Many callers read only the status, or stop at the item that they need. If their calls
         // were not counted, the breaker would see nothing but failures.
         let is_still_unanswered = self.waiting_since.is_some() && !self.has_delivered;
-        if self.waiting_since.is_some() && nesting::is_timing_out() {
+        let has_timed_out = self.state.shares_outer_timeout && nesting::is_timing_out();
+        if has_timed_out && self.waiting_since.is_some() {
             self.finish(Classification::Unknown, None);
         } else if is_still_unanswered || std::thread::panicking() {
             self.state.cancel(&self.shared);

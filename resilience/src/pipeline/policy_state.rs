@@ -29,8 +29,8 @@ use crate::retry::Retrier;
 use crate::shed::LoadShedder;
 use crate::throttle::Throttle;
 
-/// How long a call inside the same pipeline waits for its turn, where no queue sets a limit. The
-/// call that has the turn may be waiting for this one.
+/// How long a call inside the same pipeline waits for its turn or its rate limit, where no queue
+/// sets a limit. The call that has the turn may be waiting for this one.
 const MAX_WAIT_FOR_TURN: Duration = Duration::from_secs(10);
 
 /// A policy instance. Clones share its state.
@@ -246,6 +246,17 @@ impl Policy {
         options: &CallOptions,
         now: &mut CachedNow,
     ) -> Result<Option<Instant>, PolicyRejection> {
+        // If it were rejected, new outer calls would take all permits, and none would complete.
+        if let Self::RateLimit(limiter) = self
+            && permits.borrower().is_some()
+        {
+            let reservation = limiter.reserve_within(options.cost, MAX_WAIT_FOR_TURN, now)?;
+            let delay = permits.rate_limit.insert(reservation).delay();
+            let ready_at =
+                (!delay.is_zero()).then(|| permits.reservation_ready_at(limiter, delay, now));
+            return ready_at.transpose();
+        }
+
         let limits_load = matches!(
             self,
             Self::Bulkhead(_) | Self::Adaptive(_) | Self::LoadShed(_) | Self::Throttle(_)

@@ -50,6 +50,15 @@ impl Rate {
         }
     }
 
+    pub(super) fn waiting_at_least(self, patience: Duration) -> Self {
+        let max_wait_nanos = self.max_wait_nanos.max(patience.as_nanos());
+        Self {
+            max_wait_ticks: max_wait_nanos * self.permits,
+            max_wait_nanos,
+            ..self
+        }
+    }
+
     /// Returns whether both rates can use the same bucket state, that is, they differ at most in
     /// `max_wait`.
     pub(super) fn has_same_bucket(&self, other: &Self) -> bool {

@@ -240,6 +240,17 @@ impl RateLimiter {
         Ok(slot.insert(reservation).delay())
     }
 
+    /// Reserves `cost` permits, with a delay of up to `patience` if that exceeds `max_wait`.
+    pub(crate) fn reserve_within(
+        &self,
+        cost: u32,
+        patience: Duration,
+        now: &mut CachedNow,
+    ) -> Result<Reservation, RateLimited> {
+        let now = now.since_origin(&self.clock);
+        lock_with_backoff(&self.core).try_acquire_within(cost, patience, now)
+    }
+
     pub(crate) fn available_at(&self, now: &mut CachedNow) -> u32 {
         let now = now.since_origin(&self.clock);
         lock_with_backoff(&self.core).available(now)

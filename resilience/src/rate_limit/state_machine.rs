@@ -110,6 +110,20 @@ impl RateLimiterCore {
         })
     }
 
+    /// Like `try_acquire`, with a delay of up to `patience` if that exceeds `max_wait`.
+    pub(super) fn try_acquire_within(
+        &mut self,
+        cost: u32,
+        patience: Duration,
+        now: Duration,
+    ) -> Result<Reservation, RateLimited> {
+        let rate = self.rate;
+        self.rate = rate.waiting_at_least(patience);
+        let reservation = self.try_acquire(cost, now);
+        self.rate = rate;
+        reservation
+    }
+
     /// Refunds the `reservation` of a call that was canceled before it started.
     ///
     /// Later calls are handled as if the call had never been admitted, but existing reservations

@@ -59,7 +59,7 @@ impl Classify<Response, Error> for ResponseClassifier<'_> {
 
     fn retry_after(&self, result: &Result<Response>) -> Option<Duration> {
         let delay = retry_after(result.as_ref().ok()?.headers())?;
-        self.classify(result).is_transient().then_some(delay)
+        (self.classify(result).is_transient() || self.may_answer_repeat(result)).then_some(delay)
     }
 
     fn may_answer_repeat(&self, result: &Result<Response>) -> bool {

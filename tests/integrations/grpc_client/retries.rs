@@ -204,7 +204,7 @@ async fn refusal_that_may_answer_a_repeat_is_unknown() {
     let mut server = Server::start();
     let pipeline = retrying().idempotent().build().unwrap();
     let client = client(&pipeline, server.address);
-    let exists = || tonic::Status::already_exists("order 7");
+    let exists = || Status::already_exists("order 7");
 
     let call = unary(&client, message("a"));
     server.next().await.fail(exists());

@@ -60,15 +60,15 @@ async fn timeout_before_commit_stops_the_statement_and_is_retried() -> Result<()
 #[ignore = "requires PostgreSQL"]
 async fn commit_in_a_body_that_times_out_takes_no_effect_or_is_unknown_and_not_repeated()
 -> Result<()> {
-    // The level, how many orders are committed, and the outcome.
+    // The level, what the statement does, how many orders are committed, and the outcome.
     let levels = [
-        (ReadCommitted, 0, Outcome::Refused),
-        (Serializable, 0, Outcome::Refused),
-        (RepeatableRead, 1, Outcome::Unknown),
+        (ReadCommitted, Swallow("COMMIT"), 0, Outcome::Refused),
+        (Serializable, Swallow("COMMIT"), 0, Outcome::Refused),
+        (RepeatableRead, Sql("COMMIT"), 1, Outcome::Unknown),
     ];
 
     for kind in ALL {
-        for (level, orders, outcome) in levels {
+        for (level, commit, orders, outcome) in levels {
             let db = Database::new().await?;
             let pipeline = pipeline().build()?;
             let transaction = pipeline
@@ -76,7 +76,8 @@ async fn commit_in_a_body_that_times_out_takes_no_effect_or_is_unknown_and_not_r
                 .options(CallOptions::new().timeout(TIMEOUT));
 
             let mut driver = Driver::new(kind, &db).await?;
-            let run = driver.run(&db, transaction, &[&[INSERT, Swallow("COMMIT"), SLEEP]]);
+            let scripts: [&[Step]; 1] = [&[INSERT, commit, SLEEP]];
+            let run = driver.run(&db, transaction, &scripts);
             let (run, ()) = tokio::join!(run, expire_when(&db, SLEEPING));
 
             assert_eq!(

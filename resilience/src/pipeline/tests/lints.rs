@@ -227,7 +227,7 @@ fn lints_window_that_cannot_reach_min_calls() {
 }
 
 #[test]
-fn rate_limit_before_a_queue_is_reported() {
+fn rate_limit_before_a_queue_or_a_hedge_is_reported() {
     let rate = RateLimiterConfig::per_second(10);
     let unqueued = BulkheadConfig::max_concurrent_calls(4);
     let queued = unqueued.clone().max_queued(200).max_wait(ms(100));
@@ -236,7 +236,11 @@ fn rate_limit_before_a_queue_is_reported() {
 
     let expected = Lint::QueueBypassesRateLimit { max_queued: 200 };
     assert_eq!(lints(limited.clone().bulkhead(queued.clone())), [expected]);
-    assert_eq!(lints(limited.bulkhead(unqueued)), []);
+    assert_eq!(lints(limited.clone().bulkhead(unqueued)), []);
+
+    let hedged = limited.hedge(HedgeConfig::delay(ms(10)).max_attempts(2));
+    let expected = Lint::HedgesBypassRateLimit { max_attempts: 2 };
+    assert_eq!(lints(hedged.idempotent()), [expected]);
     assert_eq!(
         lints(Pipeline::builder("shop").bulkhead(queued).rate_limit(rate)),
         []

@@ -200,8 +200,9 @@ async fn parallel_inner_calls_use_free_places_and_each_pays_its_rate() {
         async || Ok::<_, ()>(join_all((0..4).map(|_| store.call(|| answer_after(10)))).await);
     let results = store.call(queries).await.unwrap();
 
-    assert_eq!(results.iter().flatten().count(), 3);
-    assert_eq!(start.elapsed(), ms(10));
+    // The last one has waited for the fifth permit.
+    assert_eq!(results.iter().flatten().count(), 4);
+    assert_eq!(start.elapsed(), ms(260));
 }
 
 #[tokio::test(start_paused = true)]
@@ -293,4 +294,77 @@ async fn refusal_that_may_answer_a_repeat_never_reaches_the_caller() {
             assert_eq!(status, expected.ok_or(Outcome::Unknown), "{answers:?}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn declaration_holds_whatever_the_closure_does_next_and_reaches_a_delegate() {
+    let retries = retrying().idempotent().build().unwrap();
+    let payments = Cell::new(0);
+    let pay = async || {
+        payments.update(|count| count + 1);
+        ServiceResult::Err("connection lost")
+    };
+
+    let plain = Pipeline::builder("inner").build().unwrap();
+    let call = retries.call_builder().fallback_value(0).call(async || {
+        let paid = plain.call_builder().non_idempotent().call(&pay).await;
+        plain.call(|| answer_after(5)).await.and(paid)
+    });
+    assert_eq!((call.await.is_ok(), payments.take()), (false, 1));
+
+    let call = plain.call_builder().non_idempotent().only_delegates();
+    let call = call.call(|| retries.call_builder().fallback_value(0).call(&pay));
+    assert_eq!((call.await.is_ok(), payments.take()), (false, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn timeout_is_no_failure_of_a_call_that_has_had_only_the_rest_of_the_time() {
+    let outer = Pipeline::builder("outer").timeout(ms(100)).build().unwrap();
+    let inner = with_breaker();
+    for _ in 0..3 {
+        let call = outer.call(async || {
+            sleep(ms(95)).await;
+            inner.call(|| answer_after(10)).await
+        });
+        call.await.unwrap_err();
+    }
+
+    assert!(is_closed(&inner));
+}
+
+#[tokio::test(start_paused = true)]
+async fn later_rejection_does_not_hide_a_failure() {
+    let (outer, audit) = (with_breaker(), opened().await);
+    let database = Pipeline::builder("database").build().unwrap();
+    for _ in 0..2 {
+        let call = outer.call(async || {
+            let result = database.call(async || ServiceResult::Err("down")).await;
+            audit.call(|| answer_after(0)).await.unwrap_err();
+            result
+        });
+        call.await.unwrap_err();
+    }
+
+    assert!(!is_closed(&outer));
+}
+
+#[tokio::test(start_paused = true)]
+async fn retry_waits_for_the_delay_of_a_hedged_attempt_after_the_other_has_timed_out() {
+    let pipeline = retrying()
+        .attempt_timeout(ms(100))
+        .hedge(HedgeConfig::delay(ms(10)));
+    let pipeline = pipeline.idempotent().build().unwrap();
+    let mut answers = [(20, Err("busy")), (999, Ok(1)), (0, Ok(2))].into_iter();
+
+    let start = Instant::now();
+    let call = pipeline
+        .call_builder()
+        .retry_after(|result: &ServiceResult| result.err().map(|_| ms(5_000)));
+    let call = call.call(|| {
+        let (latency, answer) = answers.next().unwrap();
+        async move { answer_after(latency).await.and(answer) }
+    });
+
+    assert_eq!(call.await, Ok(2));
+    assert!(start.elapsed() >= ms(5_020), "{:?}", start.elapsed());
 }

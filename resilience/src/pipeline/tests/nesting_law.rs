@@ -257,7 +257,10 @@ async fn observe(
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(effort::cases(3_000)))]
+    #![proptest_config(ProptestConfig {
+        rng_seed: prop::test_runner::RngSeed::Fixed(1),
+        ..ProptestConfig::with_cases(effort::cases(3_000))
+    })]
 
     #[test]
     fn split_pipeline_behaves_like_the_whole(
