@@ -247,13 +247,13 @@ async fn limiter_composes_with_other_policies() {
     let both = builder().rate_limit(RateLimiterConfig::per_second(1));
     assert_contains(&both.build().unwrap_err().to_string(), &["rate_limit"]);
 
-    // The bulkhead rejects the inner call, whose permit is then refunded.
+    // The bulkhead rejects the call, whose permit is then refunded.
     let guarded = builder().bulkhead(BulkheadConfig::max_concurrent_calls(1));
     let guarded = guarded.build().unwrap();
     let before = limiter.local().available();
-    let inner = guarded.call(|| async { Ok::<_, io::Error>(call(&guarded, 1).await) });
-    assert!(inner.await.unwrap().is_err());
-    assert_eq!(limiter.local().available(), before - 1);
+    let _place = guarded.bulkhead().unwrap().try_acquire().unwrap();
+    call(&guarded, 1).await.unwrap_err();
+    assert_eq!(limiter.local().available(), before);
 
     while limiter.local().try_acquire(1).is_ok() {}
     let retry = RetryConfig::exponential(ms(100)..=ms(1_000));
