@@ -90,12 +90,6 @@ pub(super) enum AttemptPoll {
     Later,
 }
 
-/// The scopes in which the code of an attempt runs.
-pub(super) struct Entered {
-    _deadline: Option<ScopeGuard>,
-    attempt: AttemptScope,
-}
-
 /// The action to take after an attempt finishes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NextStep {
@@ -343,10 +337,18 @@ impl CallState {
         }
     }
 
-    /// Makes the running code a part of the attempt until [`leave_attempt`](Self::leave_attempt),
-    /// so that nested calls know of it, and inherit the call's earliest timeout as their deadline.
+    /// Makes the call's earliest timeout the deadline of the running code. The guard is not a part
+    /// of `AttemptScope`, because moving it there would stall the processor.
     #[inline]
-    pub(super) fn enter_attempt(&mut self, shared: &Shared, poll: AttemptPoll) -> Entered {
+    pub(super) fn enter_deadline(&self) -> Option<ScopeGuard> {
+        let deadline = self.permits.final_deadline()?;
+        Some(Deadline::at(deadline).enter_enforced())
+    }
+
+    /// Makes the running code a part of the attempt until [`leave_attempt`](Self::leave_attempt),
+    /// so that nested calls know of it.
+    #[inline]
+    pub(super) fn enter_attempt(&mut self, shared: &Shared, poll: AttemptPoll) -> AttemptScope {
         let only_delegates = self.options.closure == Closure::OnlyInnerCall;
         let attempt = Enclosing {
             pipeline: shared.id(),
@@ -355,17 +357,13 @@ impl CallState {
                 && self.options.idempotency(shared) == Idempotency::NonIdempotent,
         };
 
-        let deadline = self.permits.final_deadline();
         let loan = self.permits.cold.as_mut().and_then(|cold| cold.loan.take());
-        Entered {
-            _deadline: deadline.map(|deadline| Deadline::at(deadline).enter_enforced()),
-            attempt: AttemptScope::enter(attempt, loan),
-        }
+        AttemptScope::enter(attempt, loan)
     }
 
     #[inline]
-    pub(super) fn leave_attempt(&mut self, entered: Entered) {
-        let (loan, forbids_repeat) = entered.attempt.leave();
+    pub(super) fn leave_attempt(&mut self, entered: AttemptScope) {
+        let (loan, forbids_repeat) = entered.leave();
         if loan.is_some() {
             self.permits.cold_mut().loan = loan;
         }

@@ -15,6 +15,7 @@ use super::error::CallError;
 use super::open_call::OpenCall;
 use super::pipeline::Pipeline;
 use crate::call_effect::Outcome;
+use crate::classification::Classification;
 
 impl Pipeline {
     /// Executes a call that returns a stream, and keeps it in the pipeline until the stream ends.
@@ -162,16 +163,15 @@ where
 /// Finishes `call` with the `error` of its stream, and returns the error for the reader.
 fn fail<S, E>(call: &mut OpenCall, classifier: &impl Classify<S, E>, error: E) -> CallError<E> {
     let result = Err(error);
-    let classification = call.classify(classifier, &result);
-    call.finish(classification, classifier.retry_after(&result));
-
-    // The service has responded, so whatever the error says, the call may have had an effect.
-    let outcome = match classification.outcome() {
-        Outcome::Refused => Outcome::Unknown,
-        outcome => outcome,
-    };
+    let classified = call.fail(classifier, &result);
     let error = result.err().expect("the result was created from an error");
-    CallError::Inner(error, outcome, None)
+
+    match classified.map(Classification::outcome) {
+        // The service has responded, so whatever the error says, the call may have had an effect.
+        Ok(Outcome::Refused) => CallError::Inner(error, Outcome::Unknown, None),
+        Ok(outcome) => CallError::Inner(error, outcome, None),
+        Err(rejected) => CallError::Rejected(rejected, Some(Box::new(error))),
+    }
 }
 
 impl<S, K, T, E> FusedStream for CallStream<S, K>

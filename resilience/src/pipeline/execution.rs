@@ -385,11 +385,13 @@ where
         shared: &Shared,
         cx: &mut Context<'_>,
     ) -> Poll<AttemptResult<T, E>> {
+        let deadline = self.state.enter_deadline();
         let entered = self.state.enter_attempt(shared, AttemptPoll::First);
         let attempt = self.make_attempt(shared);
         self.attempts.as_mut().start(attempt);
         let polled = self.poll_attempts(cx);
         self.state.leave_attempt(entered);
+        drop(deadline);
 
         self.classify_result(shared, polled)
     }
@@ -473,9 +475,11 @@ where
     }
 
     fn start_hedge(&mut self, shared: &Shared) {
+        let deadline = self.state.enter_deadline();
         let entered = self.state.enter_attempt(shared, AttemptPoll::Later);
         let attempt = self.make_attempt(shared);
         self.state.leave_attempt(entered);
+        drop(deadline);
         self.attempts.as_mut().push_hedge(attempt);
     }
 
@@ -485,9 +489,11 @@ where
         shared: &Shared,
         cx: &mut Context<'_>,
     ) -> Poll<AttemptResult<T, E>> {
+        let deadline = self.state.enter_deadline();
         let entered = self.state.enter_attempt(shared, AttemptPoll::Later);
         let polled = self.poll_attempts(cx);
         self.state.leave_attempt(entered);
+        drop(deadline);
         self.classify_result(shared, polled)
     }
 
@@ -570,6 +576,10 @@ where
             ..AttemptSummary::new(reached_service, self.consults_retry_policy(shared))
         };
         let next = if is_streamed {
+            // The stream can still end in a refusal that only answers a canceled hedged attempt.
+            if others_reached_service {
+                self.state.record_outcome(Outcome::Unknown);
+            }
             self.state
                 .on_streamed_response(shared, classification, retry_after, summary)
         } else {

@@ -28,7 +28,7 @@ thread_local! {
     /// That attempt's loan. It is `None` again when the attempt is left, so nothing leaks.
     static LOAN: Cell<ManuallyDrop<LazyLoan>> = const { Cell::new(ManuallyDrop::new(None)) };
     /// The attempts around that one, outermost first.
-    static OUTER: RefCell<Vec<(PipelineId, LazyLoan)>> = const { RefCell::new(Vec::new()) };
+    static OUTER: RefCell<Vec<Suspended>> = const { RefCell::new(Vec::new()) };
     static REPORT: Cell<Option<InnerResult>> = const { Cell::new(None) };
     /// Whether a call inside the innermost attempt has ended in this poll, and forbids a repeat.
     static FORBIDS_REPEAT: Cell<bool> = const { Cell::new(false) };
@@ -56,26 +56,34 @@ pub(super) struct Enclosing {
     pub(super) is_non_idempotent: bool,
 }
 
+/// The state of an attempt while one inside it is polled.
+struct Suspended {
+    attempt: Enclosing,
+    loan: LazyLoan,
+    forbids_repeat: bool,
+}
+
 /// The time in which an attempt is polled. It must end within the same poll.
 #[must_use = "the scope ends as soon as it is dropped"]
 pub(super) struct AttemptScope {
-    outer: Option<Enclosing>,
-    outer_forbids_repeat: bool,
+    is_nested: bool,
 }
 
 impl AttemptScope {
     /// Enters `attempt`, with the `loan` that its previous poll has left.
     #[inline]
     pub(super) fn enter(attempt: Enclosing, loan: LazyLoan) -> Self {
-        let outer = ENCLOSING.replace(Some(attempt));
-        let outer_forbids_repeat = outer.is_some_and(|outer| suspend(outer.pipeline));
-
-        replace_loan(loan);
-        clear_report();
-        Self {
-            outer,
-            outer_forbids_repeat,
+        let is_nested = is_inside_attempt();
+        if is_nested {
+            suspend();
         }
+
+        ENCLOSING.set(Some(attempt));
+        if loan.is_some() {
+            replace_loan(loan);
+        }
+        clear_report();
+        Self { is_nested }
     }
 
     /// Returns the attempt's loan, and whether a call inside it forbids a repeat.
@@ -89,10 +97,11 @@ impl Drop for AttemptScope {
     #[inline]
     fn drop(&mut self) {
         replace_loan(None);
-        ENCLOSING.set(self.outer);
-        match self.outer {
-            Some(_) => resume(self.outer_forbids_repeat),
-            None => FORBIDS_REPEAT.set(false),
+        if self.is_nested {
+            resume();
+        } else {
+            ENCLOSING.set(None);
+            FORBIDS_REPEAT.set(false);
         }
     }
 }
@@ -102,18 +111,23 @@ fn replace_loan(loan: LazyLoan) -> LazyLoan {
     ManuallyDrop::into_inner(LOAN.replace(ManuallyDrop::new(loan)))
 }
 
-/// Sets the state of the attempt through `outer` aside, and returns whether it forbids a repeat.
+/// Sets the state of the innermost attempt aside.
 #[inline(never)]
-fn suspend(outer: PipelineId) -> bool {
-    OUTER.with_borrow_mut(|attempts| attempts.push((outer, replace_loan(None))));
-    FORBIDS_REPEAT.take()
+fn suspend() {
+    let suspended = Suspended {
+        attempt: enclosing().expect("an attempt is being polled"),
+        loan: replace_loan(None),
+        forbids_repeat: FORBIDS_REPEAT.take(),
+    };
+    OUTER.with_borrow_mut(|attempts| attempts.push(suspended));
 }
 
 #[inline(never)]
-fn resume(forbids_repeat: bool) {
-    let (_, loan) = OUTER.with_borrow_mut(Vec::pop).expect("it was suspended");
-    replace_loan(loan);
-    FORBIDS_REPEAT.update(|inner| inner || forbids_repeat);
+fn resume() {
+    let outer = OUTER.with_borrow_mut(Vec::pop).expect("it was suspended");
+    ENCLOSING.set(Some(outer.attempt));
+    replace_loan(outer.loan);
+    FORBIDS_REPEAT.update(|inner| inner || outer.forbids_repeat);
 }
 
 #[inline]
@@ -135,8 +149,10 @@ pub(super) fn enclosing_loan(pipeline: PipelineId) -> Option<Arc<Loan>> {
     }
 
     OUTER.with_borrow_mut(|attempts| {
-        let (_, loan) = attempts.iter_mut().rfind(|(id, _)| *id == pipeline)?;
-        Some(Arc::clone(loan.get_or_insert_default()))
+        let outer = attempts
+            .iter_mut()
+            .rfind(|outer| outer.attempt.pipeline == pipeline)?;
+        Some(Arc::clone(outer.loan.get_or_insert_default()))
     })
 }
 

@@ -20,6 +20,7 @@ use super::call_state::{AttemptPoll, AttemptSummary, CallState, Stage};
 use super::classifier::Classify;
 use super::error::{RejectReason, Rejected};
 use super::events::EventKind;
+use super::inner_result::InnerResult;
 use super::nesting;
 use super::pipeline::Shared;
 use super::policy_state::{Completion, Policy};
@@ -98,7 +99,7 @@ impl OpenCall {
     }
 
     /// Polls a stream, and finishes the call when it ends or times out. After an error of the
-    /// stream, the caller must call [`finish`](Self::finish) with its classification.
+    /// stream, the caller must call [`fail`](Self::fail).
     pub(crate) fn poll_next<T, E>(
         &mut self,
         cx: &mut Context<'_>,
@@ -196,17 +197,42 @@ impl OpenCall {
         delivered.map_err(|_| self.time_out(expiry))
     }
 
-    /// Classifies an error of the stream with the call's `classifier`, as that of an attempt is.
-    pub(super) fn classify<T, E>(
-        &self,
+    /// Finishes the call with an error of its stream, and returns its classification, as for the
+    /// `result` of an attempt. Returns a rejection instead if it may only answer the call's repeat.
+    pub(crate) fn fail<T, E>(
+        &mut self,
         classifier: &impl Classify<T, E>,
         result: &Result<T, E>,
-    ) -> Classification {
+    ) -> Result<Classification, Rejected> {
+        let inner = nesting::take_report();
         let own = self.shared.classify_by_rule(classifier, result);
-        match nesting::take_report().and_then(|inner| inner.adopt(self.state.closure(), own)) {
+        let classification = match inner.and_then(|inner| inner.adopt(self.state.closure(), own)) {
             Some(inner) => inner.classification,
             None => own.unwrap_or_else(|| self.shared.classify(classifier, result)),
+        };
+
+        // A service that has sent items has accepted the request.
+        let may_answer_repeat = !self.has_delivered
+            && (classifier.may_answer_repeat(result)
+                || inner.is_some_and(|inner| inner.may_answer_repeat));
+        let retry_after = classifier.retry_after(result);
+
+        if may_answer_repeat && self.state.has_unknown_outcome() {
+            self.finish(Classification::Conflict, retry_after);
+            let rejection = RejectReason::RepeatRefused.into();
+            return Err(self.state.build_rejected(&self.shared, &rejection));
         }
+
+        self.finish(classification, retry_after);
+        if may_answer_repeat {
+            nesting::report(InnerResult {
+                may_answer_repeat,
+                ..self
+                    .state
+                    .result(&self.shared, classification.outcome(), retry_after)
+            });
+        }
+        Ok(classification)
     }
 
     /// Reports how the stream ended to the policies, and releases the permits. Does nothing if the
@@ -226,7 +252,7 @@ impl OpenCall {
         self.state
             .on_attempt_result(&self.shared, classification, retry_after, summary);
 
-        if classification.is_failure() {
+        if classification != Classification::Success {
             let outcome = classification.outcome();
             nesting::report(self.state.result(&self.shared, outcome, retry_after));
         }

@@ -215,6 +215,40 @@ async fn refusal_that_may_answer_a_repeat_is_unknown() {
         server.next().await.fail(status);
     }
     assert_eq!(call.error().await.code(), Code::Unknown);
+
+    // A server can send its headers before it knows the status.
+    for (is_repeat, code) in [(false, Code::AlreadyExists), (true, Code::Unknown)] {
+        let answer = async {
+            if is_repeat {
+                server.next().await.fail(down());
+            }
+            server.next().await.open().send(Err(exists())).unwrap();
+        };
+
+        let (result, ()) = tokio::join!(first_message(&client), answer);
+        assert_eq!(result.unwrap_err().code(), code);
+    }
+}
+
+async fn first_message(client: &Client) -> Result<Option<String>, Status> {
+    let response = client.clone().server_streaming(message("a")).await?;
+    read(&mut response.into_inner()).await
+}
+
+#[tokio::test]
+async fn status_after_the_headers_is_no_failure_for_an_outer_pipeline() {
+    let mut server = Server::start();
+    let outer = counting().build().unwrap();
+    let client = client(&counting().build().unwrap(), server.address);
+
+    let call = outer.call(|| first_message(&client));
+    let answer = async {
+        let status = Status::not_found("order 7");
+        server.next().await.open().send(Err(status)).unwrap();
+    };
+
+    assert!(tokio::join!(call, answer).0.is_err());
+    assert_eq!(recorded(&outer), (0, 0));
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::attempt::{Answer, Attempt};
-use super::attempt_failure::Failure;
+use super::attempt_failure::{Failure, FailureClassifier};
 use crate::classification::Classification;
 use crate::grpc::Pushback;
 use crate::grpc::status_mapping::status_code;
@@ -88,10 +88,14 @@ impl Exchange {
         failure: Failure,
         trailers: Option<HeaderMap>,
     ) -> Result<Frame<Bytes>, Status> {
-        let retry_after = failure.pushback.and_then(Pushback::delay);
-        self.call.finish(failure.classification, retry_after);
+        let result = Err::<(), _>(failure);
+        let classified = self.call.fail(&FailureClassifier, &result);
 
-        let mut status = failure.status;
+        let mut status = result.expect_err("it was created from a failure").status;
+        if let Err(rejected) = classified {
+            return Err(rejected.with_source(Some(status)).into());
+        }
+
         match trailers {
             Some(trailers) if status_code(&trailers) == Some(status.code()) => {
                 Ok(trailers_frame(trailers))
