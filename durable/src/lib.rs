@@ -36,6 +36,7 @@ mod handle;
 mod http_status;
 pub mod inspect;
 mod invariant;
+mod losses;
 mod memory;
 mod migration;
 mod partitions;
@@ -55,6 +56,7 @@ mod schedule;
 mod shard;
 pub mod store;
 mod task;
+mod wall_time;
 mod wire;
 mod workers;
 

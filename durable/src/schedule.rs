@@ -1,21 +1,11 @@
 //! [`Schedule`]: when a durable timer fires.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use greenroom_protocols_core::ConfigError;
 use serde::{Deserialize, Serialize};
 
-/// One instant, by both clocks of a node.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Now {
-    /// The time since the type was started on this node. It never falls, and is never stored.
-    pub(crate) uptime: Duration,
-    /// The wall clock, in milliseconds since the Unix epoch.
-    pub(crate) wall: u64,
-}
-
-/// The end of the year 9999, which `SystemTime` can represent on every platform.
-pub(crate) const MAX_MILLIS: u64 = 253_402_300_799_999;
+use crate::wall_time::{WallTime, millis};
 
 /// The most missed ticks of a cron schedule that are counted, because each takes a search.
 const MAX_MISSED: u64 = 1_000;
@@ -143,11 +133,11 @@ impl Schedule {
         })
     }
 
-    /// Returns the time that was given to [`at`](Self::at), in milliseconds since the Unix epoch.
-    pub(crate) fn fixed_time(&self) -> Option<u64> {
+    /// Returns the time that was given to [`at`](Self::at).
+    pub(crate) fn fixed_time(&self) -> Option<WallTime> {
         match self.start {
             Start::After(_) => None,
-            Start::At(time) => Some(unix_millis(time)),
+            Start::At(time) => Some(WallTime::from(time)),
         }
     }
 
@@ -162,15 +152,17 @@ impl Schedule {
                 return Err(invalid("period", "must be at least 1 ms"));
             }
             (Some(cron @ Repeat::Cron(..)), _) => {
-                let now = unix_millis(now);
+                let now = WallTime::from(now);
                 let (next, _) = cron.advance(now, now)?;
                 next
             }
-            (_, Start::After(delay)) => unix_millis(now).checked_add(millis(delay)),
-            (_, Start::At(time)) => Some(unix_millis(time)),
+            (_, Start::After(delay)) => Some(WallTime::from(now) + delay),
+            (_, Start::At(time)) => Some(WallTime::from(time)),
         };
 
-        let due = due.filter(|due| *due <= MAX_MILLIS).map(system_time);
+        let due = due
+            .filter(|due| *due <= WallTime::LATEST)
+            .map(SystemTime::from);
         due.ok_or_else(|| invalid("schedule", "has no tick before the year 10000"))
     }
 }
@@ -179,14 +171,14 @@ impl Repeat {
     /// Returns the first tick after both `scheduled` and `now`, and the number of ticks in between.
     pub(crate) fn advance(
         &self,
-        scheduled: u64,
-        now: u64,
-    ) -> Result<(Option<u64>, u64), ConfigError> {
+        scheduled: WallTime,
+        now: WallTime,
+    ) -> Result<(Option<WallTime>, u64), ConfigError> {
         let (next, missed) = match self {
             Self::Every(period) => {
-                let missed = now.saturating_sub(scheduled) / (*period).max(1);
+                let missed = millis(now.since(scheduled)) / (*period).max(1);
                 let next = (missed + 1).saturating_mul(*period);
-                (scheduled.checked_add(next), missed)
+                (Some(scheduled + Duration::from_millis(next)), missed)
             }
             Self::Cron(expression, zone) => {
                 let next_after = cron::parse(expression, zone)?;
@@ -201,7 +193,7 @@ impl Repeat {
             }
         };
 
-        Ok((next.filter(|next| *next <= MAX_MILLIS), missed))
+        Ok((next.filter(|next| *next <= WallTime::LATEST), missed))
     }
 }
 
@@ -212,6 +204,7 @@ mod cron {
     use jiff::tz::TimeZoneDatabase;
 
     use crate::schedule::{ConfigError, invalid};
+    use crate::wall_time::WallTime;
 
     /// Longer than any useful expression, and short enough to be stored with each timer.
     const MAX_EXPRESSION_LEN: usize = 1_024;
@@ -220,7 +213,7 @@ mod cron {
     pub(crate) fn parse(
         expression: &str,
         zone: &str,
-    ) -> Result<impl Fn(u64) -> Option<u64> + use<>, ConfigError> {
+    ) -> Result<impl Fn(WallTime) -> Option<WallTime> + use<>, ConfigError> {
         if expression.len() > MAX_EXPRESSION_LEN {
             let reason = format!("has over {MAX_EXPRESSION_LEN} bytes");
             return Err(invalid("expression", &reason));
@@ -247,11 +240,12 @@ mod cron {
             invalid("zone", &reason)
         })?;
 
-        Ok(move |after: u64| {
-            let second = Timestamp::from_second(i64::try_from(after / 1_000).ok()?).ok()?;
+        Ok(move |after: WallTime| {
+            let second =
+                Timestamp::from_second(i64::try_from(after.as_millis() / 1_000).ok()?).ok()?;
             let next = cron.find_next_occurrence(&second.to_zoned_datetime(zone.clone()), false);
             let next = u64::try_from(next.ok()?.timestamp().as_millisecond()).ok()?;
-            (next > after).then_some(next)
+            Some(WallTime::from_millis(next)).filter(|next| *next > after)
         })
     }
 }
@@ -259,8 +253,9 @@ mod cron {
 #[cfg(not(feature = "cron"))]
 mod cron {
     use crate::schedule::{ConfigError, invalid};
+    use crate::wall_time::WallTime;
 
-    pub(crate) fn parse(_: &str, _: &str) -> Result<fn(u64) -> Option<u64>, ConfigError> {
+    pub(crate) fn parse(_: &str, _: &str) -> Result<fn(WallTime) -> Option<WallTime>, ConfigError> {
         let reason = "this node cannot run a cron timer; build it with the `cron` feature";
         Err(invalid("schedule", reason))
     }
@@ -268,16 +263,4 @@ mod cron {
 
 fn invalid(key: &str, reason: &str) -> ConfigError {
     ConfigError::new("timer", key, reason)
-}
-
-pub(crate) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
-pub(crate) fn unix_millis(time: SystemTime) -> u64 {
-    millis(time.duration_since(UNIX_EPOCH).unwrap_or_default())
-}
-
-pub(crate) fn system_time(unix_millis: u64) -> SystemTime {
-    UNIX_EPOCH + Duration::from_millis(unix_millis.min(MAX_MILLIS))
 }

@@ -13,6 +13,7 @@ use crate::attempt::TaskError;
 use crate::store::Owner;
 use crate::store::records::{Address, Body, CallId, Inbox, KeySeed, MessageId, Position};
 use crate::store::task_records::StoredTask;
+use crate::wall_time::WallTime;
 
 /// The timeout of a request, which is the same as for an ask.
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -238,12 +239,11 @@ pub(crate) struct StepId {
     pub(crate) sender: Arc<str>,
     /// The number of the saga, which is unique in its partition.
     pub(crate) saga: u64,
-    /// In milliseconds since the Unix epoch.
-    pub(crate) started_at: u64,
+    pub(crate) started_at: WallTime,
     /// The index of the step in the saga's graph.
     pub(crate) index: u32,
-    /// The earliest wall time at which any cluster can have reached the step, in milliseconds.
-    pub(crate) earliest: u64,
+    /// The earliest wall time at which any cluster can have reached the step.
+    pub(crate) earliest: WallTime,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) start: Option<Box<StartMessage>>,
 }
@@ -314,7 +314,7 @@ pub(crate) struct Message {
     pub(crate) position: Position,
     /// When it was committed or due, in milliseconds since the Unix epoch.
     #[serde(rename = "s")]
-    pub(crate) since: u64,
+    pub(crate) since: WallTime,
     #[serde(rename = "b")]
     pub(crate) body: Arc<Body>,
 }

@@ -26,8 +26,8 @@ use crate::runtime::gate::Demand;
 use crate::runtime::registered::MigrateReply;
 use crate::runtime::resend::{Attempt, Target};
 use crate::sagas::check_size;
-use crate::schedule::millis;
 use crate::store::records::{StepOutcome, decode};
+use crate::wall_time::millis;
 use crate::wire::{
     Command, DEFAULT_TIMEOUT, Identity, MAX_PAYLOAD_SIZE, MAX_RESIDENT_TIMEOUT, Request,
     StepAction, StepId,

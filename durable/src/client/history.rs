@@ -10,7 +10,6 @@ use crate::entity::definition::DurableEntity;
 use crate::entity::keys::key_text;
 use crate::error::CommandError;
 use crate::runtime::EntityRuntime;
-use crate::schedule::system_time;
 use crate::store::Scan;
 use crate::store::records::revision::{floor_of, jump_before};
 use crate::store::records::{
@@ -152,7 +151,7 @@ impl EntityRuntime {
                 let stored = StoredEvent::decode(&value).map_err(CommandError::Response)?;
                 Ok(RecordedEvent {
                     number,
-                    time: system_time(stored.time),
+                    time: SystemTime::from(stored.time),
                     event: stored.event.to_vec(),
                 })
             };

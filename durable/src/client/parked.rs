@@ -233,20 +233,21 @@ impl<'a> ParkedId<'a> {
 }
 
 fn describe(entity_type: &str, key: &[u8], value: &[u8]) -> Result<ParkedMessage, Refusal> {
-    let ShardKey::Parked(Position { due, id }) = ShardKey::decode(key)? else {
+    let ShardKey::Parked(position) = ShardKey::decode(key)? else {
         return Err(Refusal::failed(
             "the store returned a key outside the range",
         ));
     };
 
+    let [due, generation, counter] = position.into();
     let parked: StoredParked = decode(value)?;
     let from = format!("{entity_type}/{}", parked.sender);
     Ok(ParkedMessage {
-        id: format!("{due}-{}-{}@{from}", id.generation, id.counter),
+        id: format!("{due}-{generation}-{counter}@{from}"),
         from,
         to: parked.to.to_string(),
         timer: parked.timer,
-        parked_at_ms: parked.parked_at,
+        parked_at_ms: parked.parked_at.as_millis(),
         attempts: parked.attempts,
         error: parked.error,
     })

@@ -327,7 +327,7 @@ impl<'a> StoredEntity<'a> {
             {
                 timers.push(TimerInfo {
                     name: timer.name.clone(),
-                    due_at_ms: timer.scheduled,
+                    due_at_ms: timer.scheduled.as_millis(),
                     repeat: timer.repeat.as_ref().map(describe),
                     command: body.payload.to_vec(),
                 });

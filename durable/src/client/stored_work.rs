@@ -9,13 +9,13 @@ use crate::error::CommandError;
 use crate::handle::MAX_SCANS;
 use crate::runtime::EntityRuntime;
 use crate::sagas::TYPE_PREFIX;
-use crate::schedule::unix_millis;
 use crate::store::Scan;
 use crate::store::records::{
     Address, Destination, EntityKeys, Position, Queued, ShardKey, StoredSnapshot, decode,
     decode_listing, listed_after, successor,
 };
 use crate::store::task_records::{Callback, StoredTask, TaskKey};
+use crate::wall_time::WallTime;
 use crate::wire::Refusal;
 
 /// The most records that one read takes from a shard. The store also limits their size.
@@ -178,9 +178,9 @@ impl EntityRuntime {
     /// Fails if the store or the shard coordinator is unavailable.
     #[doc(hidden)]
     pub async fn due_timers(&self, limit: usize) -> Result<Vec<[String; 3]>, CommandError> {
-        let now = unix_millis(self.sharding().wall_time());
-        let [first, end] =
-            [1, now + 1].map(|due| ShardKey::Queue(Position::first_at(due)).encode());
+        let now = WallTime::from(self.sharding().wall_time());
+        let [first, end] = [Position::FIRST_TIMER, Position::first_at(now.successor())]
+            .map(|position| ShardKey::Queue(position).encode());
 
         let mut timers = Vec::new();
         for name in self.entity_types().await? {
@@ -215,9 +215,9 @@ impl EntityRuntime {
         includes_timers: bool,
         visit: &mut Visitor<'_>,
     ) -> Result<(), CommandError> {
-        let mut keys = ShardKey::queue_from(Position::first_at(0));
+        let mut keys = ShardKey::queue_from(Position::FIRST);
         if !includes_timers {
-            keys.end = ShardKey::Queue(Position::first_at(1)).encode();
+            keys.end = ShardKey::Queue(Position::FIRST_TIMER).encode();
         }
 
         let mut visit_entry = |entry| match entry {

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::attempt::TaskState;
 use crate::error::CommandError;
+use crate::losses::Losses;
 use crate::runtime::EntityRuntime;
 use crate::runtime::resend::Target;
 use crate::sagas::TYPE_PREFIX;
@@ -61,9 +62,13 @@ impl TaskInfo {
             name: task.name,
             kind: task.kind.to_string(),
             state: task.state,
-            started_at_ms: task.started_at,
-            due_at_ms: (task.state == TaskState::Pending).then_some(task.position.due),
-            ended_at_ms: task.state.has_ended().then_some(task.position.due),
+            started_at_ms: task.started_at.as_millis(),
+            due_at_ms: (task.state == TaskState::Pending)
+                .then_some(task.position.due().as_millis()),
+            ended_at_ms: task
+                .state
+                .has_ended()
+                .then_some(task.position.due().as_millis()),
             attempts: task.attempts,
             error: task.error,
         })
@@ -160,7 +165,7 @@ impl EntityRuntime {
                     }
 
                     let task: TaskSummary = decode(value).map_err(Refusal::from)?;
-                    if self.sharding().may_have_been_lost(task.seed.earliest) {
+                    if Losses::of(self.sharding()).may_include(task.seed.earliest) {
                         tasks.push(TaskInfo::decode(&entity_type, value)?);
                     }
                 }

@@ -7,10 +7,10 @@ use greenroom_protocols::internal::retry_delay;
 
 use super::rounds::{Part, RoundConfig};
 use crate::effects::{Action, Effects};
-use crate::schedule::Now;
 use crate::shard::commit::Commit;
 use crate::shard::feed::{FeedKind, Item, MAX_PAGE_SIZE};
 use crate::store::records::{ShardKey, StoredCursor};
+use crate::wall_time::{Now, WallTime};
 use crate::wire::{Refusal, Response};
 
 /// The number of items that are read first. It is small, because their size is not known yet.
@@ -24,8 +24,7 @@ const RESTORED: &str = "the cluster was restored, so the read model may have cha
 #[derive(Clone, Copy)]
 pub(crate) struct Unsaved {
     pub(super) offset: u64,
-    /// In milliseconds since the Unix epoch.
-    pub(crate) time: u64,
+    pub(crate) time: WallTime,
 }
 
 /// A caller that waits for the projection.
@@ -51,7 +50,7 @@ pub(crate) struct Cursor {
     pub(crate) stored: StoredCursor,
     pub(crate) unsaved: Option<Unsaved>,
     /// The time of the oldest item that is not handled, or an estimate of it.
-    pub(crate) behind_since: Option<u64>,
+    pub(crate) behind_since: Option<WallTime>,
     /// Whether the offset is known to agree with the one in the user's database.
     pub(super) is_verified: bool,
     /// Whether it is in a round.
@@ -281,7 +280,7 @@ impl Cursor {
 
         let unsaved = self.unsaved.unwrap_or_else(|| Unsaved {
             offset: before.offset,
-            time: part.items.first().map_or(0, |item| item.time),
+            time: part.items.first().map_or(WallTime::EPOCH, |item| item.time),
         });
         let can_wait = config.can_repeat_items
             && !self.stored.is_paused
@@ -325,7 +324,10 @@ mod tests {
         // One caller of each kind per second, who waits for 100 s.
         for second in 1..=5_000 {
             let uptime = Duration::from_secs(second as u64);
-            let now = Now { uptime, wall: 0 };
+            let now = Now {
+                uptime,
+                wall: WallTime::EPOCH,
+            };
             let caller = || Caller {
                 deadline: uptime + Duration::from_secs(100),
                 reply: Response::ignored(),

@@ -13,12 +13,12 @@ use super::rounds::{Part, Plan, PlanRequest, Planner, RoundConfig};
 use crate::delivery::dispatcher::MessageDispatcher;
 use crate::effects::Effects;
 use crate::invariant::{Violation, ensure};
-use crate::schedule::Now;
 use crate::shard::commit::Commit;
 use crate::shard::feed::FeedKind;
 use crate::shard::state::Shard;
 use crate::shard::table::ShardTable;
 use crate::store::records::StoredCursor;
+use crate::wall_time::{Now, WallTime};
 use crate::wire::Refusal;
 
 pub(crate) struct ProjectionTable {
@@ -199,7 +199,7 @@ impl ProjectionTable {
 
     /// Notes that the durable feed of `shard` ends at `end`. Returns whether a cursor has fallen
     /// behind by that. `now` is the wall time.
-    pub(crate) fn note_feed_end(&mut self, shard: u32, end: u64, now: u64) -> bool {
+    pub(crate) fn note_feed_end(&mut self, shard: u32, end: u64, now: WallTime) -> bool {
         let Some(cursors) = self.cursors.get_mut(&shard) else {
             return false;
         };

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::invariant::{Violation, ensure};
 use crate::partitions::Partitions;
-use crate::schedule::MAX_MILLIS;
 use crate::shard::state::Ownership;
 use crate::store::records::{Position, StoredRetry};
+use crate::wall_time::WallTime;
 
 /// The fewest entries that are read from a shard at once.
 const MIN_PAGE_LEN: usize = 64;
@@ -19,7 +19,7 @@ const MAX_SPANS: usize = 8;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct UnreadSpan {
     pub(crate) first: Position,
-    pub(crate) last_due: u64,
+    pub(crate) last_due: WallTime,
 }
 
 /// The queues of the open shards. Times are in milliseconds since the Unix epoch.
@@ -48,11 +48,11 @@ impl ShardQueue {
         // Joins the spans that touch, and then the closest ones while there are too many.
         loop {
             let pairs = spans.windows(2);
-            let gaps = pairs.map(|pair| pair[1].first.due.saturating_sub(pair[0].last_due));
+            let gaps = pairs.map(|pair| pair[1].first.due().since(pair[0].last_due));
             let Some((gap, index)) = gaps.zip(0..).min() else {
                 return;
             };
-            if gap > 0 && spans.len() <= MAX_SPANS {
+            if !gap.is_zero() && spans.len() <= MAX_SPANS {
                 return;
             }
 
@@ -66,7 +66,7 @@ impl ShardQueue {
 #[derive(Default)]
 struct TimerReader {
     /// The next due time, if any. An earlier timer must wake it.
-    wake_at: Option<u64>,
+    wake_at: Option<WallTime>,
     /// Whether timers are due, but the dispatcher wants none.
     needs_room: bool,
     /// Whether a timer has been added that is due before `wake_at`.
@@ -80,7 +80,7 @@ pub(crate) struct DueTimers {
     /// How many entries to read from each.
     pub(crate) limit: usize,
     /// The next due time of the shards that have nothing due.
-    pub(crate) wake_at: Option<u64>,
+    pub(crate) wake_at: Option<WallTime>,
 }
 
 impl ShardQueues {
@@ -100,7 +100,7 @@ impl ShardQueues {
         next_due: Option<Position>,
     ) {
         // An expiry is rounded up to a whole second.
-        let last_due = MAX_MILLIS + 1;
+        let last_due = WallTime::LATEST.successor();
         let queue = ShardQueue {
             ownership,
             partition,
@@ -161,8 +161,8 @@ impl ShardQueues {
     }
 
     /// Returns the first due time in `shard` that has not been read.
-    pub(crate) fn next_due(&self, shard: u32) -> Option<u64> {
-        Some(self.shards.get(&shard)?.unread.first()?.first.due)
+    pub(crate) fn next_due(&self, shard: u32) -> Option<WallTime> {
+        Some(self.shards.get(&shard)?.unread.first()?.first.due())
     }
 
     /// Notes a durable timer.
@@ -172,11 +172,11 @@ impl ShardQueues {
         };
         queue.mark_unread(UnreadSpan {
             first: position,
-            last_due: position.due,
+            last_due: position.due(),
         });
 
         let reader = &mut self.readers[queue.partition];
-        reader.has_earlier_timer |= reader.wake_at.is_none_or(|at| position.due < at);
+        reader.has_earlier_timer |= reader.wake_at.is_none_or(|at| position.due() < at);
     }
 
     /// Notes that the timers of `shard` in `span` have not been read.
@@ -188,13 +188,13 @@ impl ShardQueues {
 
     /// Selects about `wanted` due timers of `partition`. The caller must
     /// [mark](Self::mark_unread) in each of the shards what it has not read.
-    pub(crate) fn take_due(&mut self, partition: usize, now: u64, wanted: usize) -> DueTimers {
+    pub(crate) fn take_due(&mut self, partition: usize, now: WallTime, wanted: usize) -> DueTimers {
         let queues = self.shards.values_mut();
         let queues = queues.filter(|queue| queue.partition == partition);
         let queues = queues.filter_map(|queue| Some((queue.unread.first()?.first, queue)));
-        let (mut due, later): (Vec<_>, Vec<_>) = queues.partition(|(next, _)| next.due <= now);
+        let (mut due, later): (Vec<_>, Vec<_>) = queues.partition(|(next, _)| next.due() <= now);
 
-        let wake_at = later.iter().map(|(next, _)| next.due).min();
+        let wake_at = later.iter().map(|(next, _)| next.due()).min();
         self.readers[partition] = TimerReader {
             wake_at,
             needs_room: wanted == 0 && !due.is_empty(),
@@ -207,8 +207,10 @@ impl ShardQueues {
 
         let mut shards = Vec::with_capacity(due.len());
         for (first, queue) in due {
-            let begun = queue.unread.extract_if(.., |span| span.first.due <= now);
-            let last_due = begun.map(|span| span.last_due).fold(first.due, u64::max);
+            let begun = queue.unread.extract_if(.., |span| span.first.due() <= now);
+            let last_due = begun
+                .map(|span| span.last_due)
+                .fold(first.due(), WallTime::max);
             shards.push((queue.ownership, UnreadSpan { first, last_due }));
         }
 
@@ -248,7 +250,7 @@ impl ShardQueues {
                 "a queue has a limited number of unread spans",
             )?;
             ensure(
-                unread.is_sorted_by(|earlier, later| earlier.last_due < later.first.due),
+                unread.is_sorted_by(|earlier, later| earlier.last_due < later.first.due()),
                 "the unread spans of a queue are in order, and apart",
             )?;
         }

@@ -14,6 +14,7 @@ use crate::partitions::Partitions;
 use crate::shard::queue::{Pending, Route};
 use crate::store::records::{Address, Destination, Position};
 use crate::tests::faulty_store::{FaultyStore, SHARDS};
+use crate::wall_time::WallTime;
 use crate::wire::{Receipt, Refusal};
 
 const MAX_IN_FLIGHT: usize = 4;
@@ -48,7 +49,7 @@ fn route(sender: u64, recipient: u64) -> Route {
 const fn pending(position: Position) -> Pending {
     Pending {
         position,
-        since: 0,
+        since: WallTime::EPOCH,
         size: 1,
         body: None,
     }

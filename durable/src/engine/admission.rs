@@ -3,12 +3,12 @@
 use super::Engine;
 #[cfg(any(feature = "postgres", feature = "testkit"))]
 use crate::delivery::dispatcher::{Room, Uncommitted};
-use crate::schedule::Now;
 use crate::shard::commit::{Commit, Committed, TaskChange};
 use crate::shard::queue::Route;
 use crate::shard::state::Ownership;
 use crate::shard::table::StoreWork;
 use crate::store::records::Address;
+use crate::wall_time::Now;
 use crate::wire::Refusal;
 
 /// The limit of undelivered messages that applies to a commit.

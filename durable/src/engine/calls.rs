@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::Engine;
-use crate::schedule::Now;
 use crate::shard::state::{Ownership, Shard, StoredReply};
 use crate::store::records::CallId;
+use crate::wall_time::{Now, WallTime};
 use crate::wire::{Command, Refusal};
 
 impl Engine {
@@ -51,12 +51,19 @@ impl Engine {
     }
 
     /// Returns the latest time among the records that have been removed from the shard's inboxes.
-    pub(crate) fn forgotten_until(&self, ownership: Ownership) -> Result<Option<u64>, Refusal> {
+    pub(crate) fn forgotten_until(
+        &self,
+        ownership: Ownership,
+    ) -> Result<Option<WallTime>, Refusal> {
         Ok(self.shards.owned(ownership)?.feed().forgotten_until())
     }
 
     /// Notes that a record of an inbox with the time `since` is about to be removed.
-    pub(crate) fn forget_until(&mut self, ownership: Ownership, since: u64) -> Result<(), Refusal> {
+    pub(crate) fn forget_until(
+        &mut self,
+        ownership: Ownership,
+        since: WallTime,
+    ) -> Result<(), Refusal> {
         self.shards.feed_mut(ownership)?.forget(since);
         Ok(())
     }

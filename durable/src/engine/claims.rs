@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use super::Engine;
 use crate::effects::Wakeup;
-use crate::schedule::Now;
 use crate::shard::load::LoadedShard;
 use crate::shard::state::{Ownership, Shard};
 use crate::shard::table::Removed;
 use crate::store::Owner;
+use crate::wall_time::Now;
 use crate::wire::{Refusal, not_owned};
 
 /// The most shards in one claim.

@@ -4,11 +4,11 @@ use std::mem::take;
 
 use super::Engine;
 use crate::effects::Action;
-use crate::schedule::Now;
 use crate::shard::commit::Commit;
 use crate::shard::context::CommitContext;
 use crate::shard::state::{AwaitedWrite, Ownership, Waiter};
 use crate::store::records::{Position, ShardKey, StoredRetry, encode};
+use crate::wall_time::Now;
 use crate::wire::Refusal;
 
 impl Engine {

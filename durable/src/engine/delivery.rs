@@ -6,12 +6,12 @@ use std::time::Duration;
 use super::Engine;
 use crate::attempt::TaskError;
 use crate::delivery::dispatcher::{Continuation, DeliveryBatch, Settlement};
-use crate::schedule::{Now, millis};
 use crate::shard::commit::Commit;
 use crate::shard::queue::{Pending, Route, is_projection};
 use crate::shard::state::Ownership;
 use crate::store::Owner;
 use crate::store::records::{Position, ShardKey, StoredParked, StoredRetry, encode};
+use crate::wall_time::Now;
 use crate::wire::{Receipt, Refusal};
 
 /// What the sender does next.
@@ -107,7 +107,7 @@ impl Engine {
         // The clock that has set the time may have been wrong.
         let backoff = &self.settings.config.backoff;
         let longest = backoff.delay(u32::MAX, Some(Duration::MAX), 1.0);
-        let delay = Duration::from_millis(retry.due.saturating_sub(now.wall)).min(longest);
+        let delay = retry.due.since(now.wall).min(longest);
 
         self.dispatcher.insert(route.clone(), message, is_parked);
         let until = now.uptime.saturating_add(delay);
@@ -150,7 +150,7 @@ impl Engine {
                 ..
             } => {
                 self.counters.failures += 1;
-                let due = now.wall.saturating_add(millis(delay));
+                let due = now.wall + delay;
                 retry = Some(StoredRetry { attempts, due });
             }
             Settlement::Failed {

@@ -45,12 +45,12 @@ use crate::cursor::table::ProjectionTable;
 use crate::delivery::dispatcher::MessageDispatcher;
 use crate::delivery::queues::ShardQueues;
 use crate::effects::Effects;
-use crate::schedule::Now;
 use crate::shard::context::{CommitContext, MessageIds};
 use crate::shard::settings::Settings;
 use crate::shard::state::Ownership;
 use crate::shard::table::ShardTable;
 use crate::task::table::TaskTable;
+use crate::wall_time::{Now, WallTime};
 pub(crate) use statistics::with_label;
 
 pub(crate) struct Engine {
@@ -63,7 +63,7 @@ pub(crate) struct Engine {
     projections: ProjectionTable,
     counters: Counters,
     /// The latest due time of an outcome in the queue, up to which a simulation waits.
-    latest_outcome: u64,
+    latest_outcome: Option<WallTime>,
     /// Those of the current transition.
     effects: Effects,
 }
@@ -93,7 +93,7 @@ impl Engine {
             tasks: TaskTable::new(task_kinds, config.max_running_tasks),
             projections: ProjectionTable::new(!seed),
             counters: Counters::default(),
-            latest_outcome: 0,
+            latest_outcome: None,
             effects: Effects::default(),
         }
     }

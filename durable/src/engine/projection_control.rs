@@ -8,12 +8,12 @@ use super::Engine;
 use super::projections::undelivered;
 use crate::cursor::progress::{Caller, Cursor};
 use crate::effects::Action;
-use crate::schedule::Now;
 use crate::shard::commit::Commit;
 use crate::shard::feed::FeedKind;
 use crate::shard::queue::projection_of;
 use crate::shard::state::{AwaitedWrite, Ownership};
 use crate::store::records::{ProjectedKeys, ShardKey};
+use crate::wall_time::Now;
 use crate::wire::{Control, ProjectionRequest, Refusal, Response};
 
 impl Engine {

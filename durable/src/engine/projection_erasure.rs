@@ -1,14 +1,13 @@
 //! The reports of projections that hold up the erasure of a deleted entity's events.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::Engine;
 use crate::effects::Action;
-use crate::schedule::Now;
 use crate::shard::held_erasure::{HeldErasure, HoldCause};
 use crate::shard::state::Ownership;
 use crate::store::records::Trim;
+use crate::wall_time::Now;
 
 impl Engine {
     /// Reports the projections for which the due `trim` has waited too long, if it is an erasure.
@@ -16,7 +15,7 @@ impl Engine {
         if !trim.is_deletion {
             return;
         }
-        let waited = Duration::from_millis(now.wall.saturating_sub(trim.time));
+        let waited = now.wall.since(trim.time);
 
         let cursors = self.projections.cursors(ownership.shard);
         let holders = cursors.filter(|(_, cursor)| cursor.stored.offset < trim.offset);

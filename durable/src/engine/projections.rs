@@ -11,12 +11,12 @@ use super::admission::BacklogLimit;
 use crate::cursor::progress::Cursor;
 use crate::cursor::rounds::{Part, Plan, PlanRequest, RoundConfig};
 use crate::cursor::states::keep_latest;
-use crate::schedule::Now;
 use crate::shard::commit::Commit;
 use crate::shard::feed::{FeedKind, Item};
 use crate::shard::queue::{Route, is_projection, projection_of};
 use crate::shard::state::{Ownership, Shard};
 use crate::store::records::StoredCursor;
+use crate::wall_time::Now;
 use crate::wire::Refusal;
 
 impl Engine {

@@ -6,13 +6,13 @@ use std::time::Duration;
 use greenroom_protocols::internal::{Sample, samples};
 
 use super::Engine;
-use crate::schedule::Now;
 use crate::shard::state::Shard;
 use crate::task::table::KindQueue;
+use crate::wall_time::{Now, WallTime};
 
-/// For how long a task that is backing off still counts as unfinished, in milliseconds. It is the
+/// For how long a task that is backing off still counts as unfinished. It is the
 /// longest default delay.
-const TASK_HORIZON: u64 = 60_000;
+const TASK_HORIZON: Duration = Duration::from_mins(1);
 
 #[derive(Default)]
 pub(super) struct Counters {
@@ -57,7 +57,7 @@ impl Engine {
         self.dispatcher.cached_size()
     }
 
-    pub(crate) fn projection_samples(&self, now: u64, name: &str) -> Option<Vec<Sample>> {
+    pub(crate) fn projection_samples(&self, now: WallTime, name: &str) -> Option<Vec<Sample>> {
         let shards = self.shards.values();
         let cursors = || {
             shards.clone().filter_map(|shard| {
@@ -78,7 +78,7 @@ impl Engine {
             /// The items in this node's shards that the projection has not handled.
             "greenroom_projection_lag" => behind.sum::<u64>(),
             /// The age of the oldest of those items.
-            "greenroom_projection_lag_seconds" => now.saturating_sub(since.unwrap_or(now)) / 1_000,
+            "greenroom_projection_lag_seconds" => now.since(since.unwrap_or(now)).as_secs(),
             /// Shards of this node in which the projection is paused.
             "greenroom_projection_paused_shards" => paused.count(),
             /// Shards of this node in which the projection's last attempt failed.
@@ -88,9 +88,9 @@ impl Engine {
         })
     }
 
-    /// Returns for how many milliseconds the oldest message or due timer that is not parked has
+    /// Returns for how long the oldest message or due timer that is not parked has
     /// waited at the wall time `now`.
-    fn backlog_age(&self, now: u64) -> u64 {
+    fn backlog_age(&self, now: WallTime) -> Duration {
         let heads = self.dispatcher.heads();
         let waiting = heads.filter(|(_, _, is_parked)| !is_parked);
         let waiting = waiting.map(|(_, first, _)| first.since);
@@ -99,7 +99,7 @@ impl Engine {
         let unread = numbers.filter_map(|shard| self.queues.next_due(shard));
 
         let oldest = waiting.chain(unread).min();
-        now.saturating_sub(oldest.unwrap_or(now))
+        now.since(oldest.unwrap_or(now))
     }
 
     pub(crate) fn samples(&self, Now { uptime, wall: now }: Now) -> Vec<Sample> {
@@ -123,7 +123,7 @@ impl Engine {
             /// The number of undelivered messages at which commands that send more are refused.
             "greenroom_entity_backlog_limit" => self.settings.config.max_backlog,
             /// How long the oldest message or due timer that is not parked has waited.
-            "greenroom_entity_backlog_age_seconds" => age / 1_000,
+            "greenroom_entity_backlog_age_seconds" => age.as_secs(),
             /// Messages and timers that failed too often, and wait for an operator.
             "greenroom_entity_parked" => parked,
             /// Projections that are registered in this node's shards, but that it does not run.
@@ -163,15 +163,15 @@ impl Engine {
     }
 }
 
-fn task_samples(queue: &KindQueue, now: u64) -> impl Iterator<Item = Sample> {
-    let age = now.saturating_sub(queue.first_due().unwrap_or(now));
+fn task_samples(queue: &KindQueue, now: WallTime) -> impl Iterator<Item = Sample> {
+    let age = now.since(queue.first_due().unwrap_or(now));
     let samples = samples! {
         /// Tasks that are being read, attempted or ended.
         "greenroom_entity_tasks_running" => queue.slots,
         /// Keys for which tasks wait. `max_task_keys` limits them.
         "greenroom_entity_task_keys" => queue.key_count(),
         /// How long the oldest task that is due has waited for a slot.
-        "greenroom_entity_task_delay_seconds" => age / 1_000,
+        "greenroom_entity_task_delay_seconds" => age.as_secs(),
         /// Attempts of tasks that have ended.
         "greenroom_entity_task_attempts_total" => queue.counters.attempts,
         /// Attempts of tasks that have failed or were refused.
@@ -231,9 +231,9 @@ impl Engine {
 
     /// Describes the unfinished writes, messages, tasks and projections, and the timers that are
     /// `due_by` that wall time.
-    pub(crate) fn unfinished(&self, now: u64, due_by: u64) -> Vec<String> {
+    pub(crate) fn unfinished(&self, now: WallTime, due_by: WallTime) -> Vec<String> {
         // An outcome is queued like a timer, but belongs to the work that has caused it.
-        let due_by = due_by.max(self.latest_outcome);
+        let due_by = self.latest_outcome.map_or(due_by, |due| due.max(due_by));
 
         let mut unfinished = self.unfinished_tasks(now);
         for shard in self.shards.values() {
@@ -242,7 +242,7 @@ impl Engine {
 
         let name = &self.settings.name;
         for (route, first, is_parked) in self.dispatcher.heads() {
-            if first.position.due > due_by {
+            if first.position.due() > due_by {
                 continue;
             }
 
@@ -261,7 +261,7 @@ impl Engine {
     }
 
     /// Describes the tasks that run, or that are due soon after the wall time `now`.
-    pub(crate) fn unfinished_tasks(&self, now: u64) -> Vec<String> {
+    pub(crate) fn unfinished_tasks(&self, now: WallTime) -> Vec<String> {
         let horizon = now + TASK_HORIZON;
         let is_discovering = self.tasks.is_discovering();
 
@@ -276,7 +276,7 @@ impl Engine {
             .collect()
     }
 
-    fn describe_shard(&self, shard: &Shard, due_by: u64, unfinished: &mut Vec<String>) {
+    fn describe_shard(&self, shard: &Shard, due_by: WallTime, unfinished: &mut Vec<String>) {
         let name = &self.settings.name;
         let number = shard.ownership().shard;
 

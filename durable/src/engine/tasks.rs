@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use super::Engine;
 use crate::effects::Action;
-use crate::schedule::Now;
 use crate::shard::commit::{Commit, Progress, TaskChange};
 use crate::shard::state::Ownership;
 use crate::store::records::Position;
 use crate::store::task_records::{StoredTask, TaskKey, TaskSummary};
 use crate::task::table::{Admission, Job, LaneRead};
+use crate::wall_time::{Now, WallTime};
 use crate::wire::{Demand, Permit, Refusal};
 
 /// Whether this node has the lease on any shard.
@@ -43,11 +43,11 @@ pub(crate) enum Beginning {
 pub(crate) struct Jobs {
     pub(crate) jobs: Vec<Job>,
     /// The wall time at which more is due without a wake-up.
-    pub(crate) wake_at: Option<u64>,
+    pub(crate) wake_at: Option<WallTime>,
 }
 
 impl Engine {
-    pub(crate) fn poll_jobs(&mut self, wall_time: u64, lease: Lease) -> Jobs {
+    pub(crate) fn poll_jobs(&mut self, wall_time: WallTime, lease: Lease) -> Jobs {
         if lease == Lease::Held {
             self.tasks.fill_slots(wall_time);
         }
@@ -99,7 +99,7 @@ impl Engine {
     /// Notes that `task` may be stored, and after it others of its kind and key.
     pub(crate) fn on_task_found(
         &mut self,
-        wall_time: u64,
+        wall_time: WallTime,
         ownership: Ownership,
         task: TaskKey<'_>,
     ) {
@@ -114,7 +114,7 @@ impl Engine {
     /// Starts the `tasks` that `read` has slots for. The lane continues at `rest` after them.
     pub(crate) fn on_lane_read(
         &mut self,
-        wall_time: u64,
+        wall_time: WallTime,
         read: &LaneRead,
         mut tasks: VecDeque<StoredTask>,
         rest: Option<Position>,
@@ -133,7 +133,7 @@ impl Engine {
 
     /// Frees the slots of `read`, which other partitions can use. The lane is out of the table
     /// until the caller passes its first task to [`on_task_found`](Self::on_task_found).
-    pub(crate) fn on_lane_failed(&mut self, wall_time: u64, read: &LaneRead) {
+    pub(crate) fn on_lane_failed(&mut self, wall_time: WallTime, read: &LaneRead) {
         self.tasks.end_read(read, VecDeque::new(), None, wall_time);
     }
 
@@ -255,11 +255,15 @@ impl Engine {
     }
 
     /// Returns what each limited kind holds, and what the first `max_keys` of its keys want.
-    pub(crate) fn demand(&mut self, wall_time: u64, max_keys: usize) -> BTreeMap<Arc<str>, Demand> {
+    pub(crate) fn demand(
+        &mut self,
+        wall_time: WallTime,
+        max_keys: usize,
+    ) -> BTreeMap<Arc<str>, Demand> {
         self.tasks.demand(wall_time, max_keys)
     }
 
-    pub(crate) fn on_permits(&mut self, wall_time: u64, permits: &[Permit]) {
+    pub(crate) fn on_permits(&mut self, wall_time: WallTime, permits: &[Permit]) {
         self.tasks.use_permits(permits, wall_time);
     }
 

@@ -5,13 +5,13 @@
 
 use super::Engine;
 use crate::delivery::queues::{DueTimers, UnreadSpan};
-use crate::schedule::Now;
 use crate::shard::commit::Commit;
 use crate::shard::context::CommitContext;
 use crate::shard::queue::dispatchable;
 use crate::shard::state::Ownership;
 use crate::store::Page;
 use crate::store::records::{Position, Queued, ShardKey, Trim, decode};
+use crate::wall_time::{Now, WallTime};
 use crate::wire::Refusal;
 
 /// What a read of an [`UnreadSpan`] has found.
@@ -61,7 +61,7 @@ impl Engine {
     /// Returns as many due timers of `partition` as the dispatcher has room for. Each span must be
     /// passed to [`on_timers_read`](Self::on_timers_read) or
     /// [`on_timers_failed`](Self::on_timers_failed), after which the caller must poll again.
-    pub(crate) fn poll_timers(&mut self, wall_time: u64, partition: usize) -> DueTimers {
+    pub(crate) fn poll_timers(&mut self, wall_time: WallTime, partition: usize) -> DueTimers {
         let wanted = self.dispatcher.timers_wanted(partition);
         self.queues.take_due(partition, wall_time, wanted)
     }

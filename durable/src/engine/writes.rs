@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::Engine;
-use crate::schedule::Now;
 use crate::shard::table::{Acknowledged, StoreCall};
 use crate::store::{Rejection, ShardWrite};
+use crate::wall_time::Now;
 use crate::wire::{Refusal, not_owned};
 
 /// A shard in which the store lacks writes that it had acknowledged.

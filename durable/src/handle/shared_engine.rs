@@ -17,11 +17,12 @@ use crate::config::DurableConfig;
 use crate::effects::{Action, Wakeup};
 use crate::engine::Engine;
 use crate::invariant::Violation;
-use crate::schedule::{Now, unix_millis};
+use crate::losses::Losses;
 use crate::shard::commit::Progress;
 use crate::shard::context::MessageIds;
 use crate::shard::settings::Settings;
 use crate::store::task_records::TaskSummary;
+use crate::wall_time::{Now, WallTime};
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -133,14 +134,13 @@ impl SharedEngine {
         self.started_at.checked_add(uptime)
     }
 
-    /// Returns the wall clock in milliseconds since the Unix epoch.
-    pub(crate) fn wall_time(&self) -> u64 {
-        unix_millis(self.node.sharding.wall_time())
+    pub(crate) fn wall_time(&self) -> WallTime {
+        WallTime::from(self.node.sharding.wall_time())
     }
 
     /// Returns whether an attempt of `task` may have run before its current one.
     pub(crate) fn earlier_progress(&self, task: &TaskSummary) -> Progress {
-        let may_be_lost = self.node.sharding.may_have_been_lost(task.seed.earliest);
+        let may_be_lost = Losses::of(&self.node.sharding).may_include(task.seed.earliest);
         if task.attempts > 0 || may_be_lost {
             Progress::MayHaveRun
         } else {

@@ -18,12 +18,12 @@ use crate::entity::keys::key_text;
 use crate::error::CommandError;
 use crate::runtime::EntityRuntime;
 use crate::runtime::resend::{Attempt, Target};
-use crate::schedule::{millis, unix_millis};
 use crate::shard::feed::Feed;
 use crate::shard::queue::PROJECTION_KEY_PREFIX;
 use crate::shard::tail::feed_entries;
 use crate::store::Scan;
 use crate::store::records::{ShardKey, StoredCursor, decode_feed_row, feed_from};
+use crate::wall_time::{WallTime, millis};
 use crate::wire::{Control, ProjectionRequest, Request};
 
 /// How long a request to a shard is resent. A pause must outlast a handler's default timeout.
@@ -269,7 +269,8 @@ impl EntityRuntime {
             })?;
 
             // The user's database may have a generation that a restore has made the shards forget.
-            let generation = unix_millis(self.sharding().wall_time()).max(generation + 1);
+            let now = WallTime::from(self.sharding().wall_time());
+            let generation = now.as_millis().max(generation + 1);
 
             let controls = match action {
                 ProjectionAction::Pause => vec![Control::Pause],
@@ -414,7 +415,7 @@ impl EntityRuntime {
                     shards: self.sharding().shard_count(),
                     ..ProjectionStatus::default()
                 };
-                let now = unix_millis(self.sharding().wall_time());
+                let now = WallTime::from(self.sharding().wall_time());
                 for (shard, next) in shards.iter().zip(next_rows) {
                     status
                         .add(shard, next.first(), now)
@@ -433,7 +434,7 @@ impl ProjectionStatus {
         &mut self,
         shard: &Progress,
         next_row: Option<&(Vec<u8>, Vec<u8>)>,
-        now: u64,
+        now: WallTime,
     ) -> Result<(), CodecError> {
         let cursor = shard.cursors.get(&self.name).cloned().unwrap_or_default();
         self.handled += cursor.offset;
@@ -453,7 +454,7 @@ impl ProjectionStatus {
                 .iter()
                 .filter(|(offset, entry)| offset + entry.len() > cursor.offset);
             let oldest = unhandled.map(|(_, entry)| entry.time).min();
-            self.lag_ms = self.lag_ms.max(now.saturating_sub(oldest.unwrap_or(now)));
+            self.lag_ms = self.lag_ms.max(millis(now.since(oldest.unwrap_or(now))));
         }
         Ok(())
     }

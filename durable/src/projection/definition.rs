@@ -22,7 +22,6 @@ use crate::cursor::states::revision_of;
 use crate::entity::definition::DurableEntity;
 use crate::entity::instance::feed_kind;
 use crate::runtime::EntityRuntime;
-use crate::schedule::system_time;
 use crate::shard::feed::{Content, FeedKind, Item};
 use crate::wire::Request;
 
@@ -135,7 +134,7 @@ impl<E: DurableEntity> FeedItem<E> {
         let number = revision_of(item).map_or(item.number, |revision| revision.max(floor));
 
         Ok(Self {
-            time: system_time(item.time),
+            time: SystemTime::from(item.time),
             ..Self::new(codec::decode_key(&item.entity)?, number, change)
         })
     }

@@ -27,6 +27,7 @@ use crate::entity::context::{Changes, NewMessage, Outgoing};
 use crate::entity::definition::DurableEntity;
 use crate::entity::keys::MAX_KEY_LEN;
 use crate::handle::OwnedShard;
+use crate::losses::Losses;
 use crate::shard::commit::Commit;
 use crate::shard::feed::{Content, FeedKind, Item};
 use crate::shard::queue::projection_of;
@@ -211,7 +212,7 @@ fn messages_of(
     // A restored cluster projects the item again, and its tasks must get the keys that they had.
     let context = shard.context();
     let number = revision_of(item).unwrap_or(item.number);
-    let earliest = shard.engine.node.sharding.earliest_time(context.now);
+    let earliest = Losses::of(&shard.engine.node.sharding).earliest_time(context.now);
     let seed = KeySeed::new(&("projected", name, part.generation, number), earliest);
     let mut cause = Cause::new(shard.engine.name(), &item.entity, Some(seed));
 

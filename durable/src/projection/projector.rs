@@ -22,8 +22,10 @@ use super::state_reader::{read_states, scan_states};
 use crate::cursor::rounds::{Part, Plan, PlanRequest};
 use crate::effects::Wakeup;
 use crate::handle::{OwnedShard, SharedEngine};
+use crate::losses::Losses;
 use crate::shard::feed::{Content, FeedKind, Item};
 use crate::shard::state::Ownership;
+use crate::wall_time::WallTime;
 use crate::wire::Refusal;
 use crate::workers::waiting::{Woken, next_event};
 
@@ -34,16 +36,16 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// items instead of one, and a busy entity is handled once for several of its changes.
 const STATES_INTERVAL: Duration = Duration::from_millis(25);
 
-/// How long after the work was resumed a new projection may still be one that the backup lacked, in
-/// milliseconds. Another node's clock has recorded that time, and this node may have been starting.
-const RESUME_MARGIN: u64 = 10_000;
+/// How long after the work was resumed a new projection may still be one that the backup lacked.
+/// Another node's clock has recorded that time, and this node may have been starting.
+const RESUME_MARGIN: Duration = Duration::from_secs(10);
 
 pub(super) struct Projector {
     pub(super) engine: Arc<SharedEngine>,
     pub(super) definition: Arc<Definition>,
     pub(super) partition: usize,
     /// The wall time at which this node has started the projection.
-    pub(super) started_at: u64,
+    pub(super) started_at: WallTime,
 }
 
 impl Projector {
@@ -115,8 +117,8 @@ impl Projector {
         let now = self.engine.now();
         let name = &self.definition.name;
         let sharding = &self.engine.node.sharding;
-        let earliest = self.started_at.saturating_sub(RESUME_MARGIN);
-        let has_started_in_doubt = sharding.may_have_been_lost(earliest);
+        let earliest = self.started_at - RESUME_MARGIN;
+        let has_started_in_doubt = Losses::of(sharding).may_include(earliest);
         self.engine.update(|engine| {
             for &ownership in shards {
                 engine.check_restore(now, ownership, name, has_started_in_doubt);

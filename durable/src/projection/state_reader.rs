@@ -12,6 +12,7 @@ use crate::store::record_kind::RecordKind;
 use crate::store::records::{
     EntityKeys, Marks, ProjectedKeys, StoredSnapshot, decode, entities_after, successor,
 };
+use crate::wall_time::WallTime;
 use crate::wire::Refusal;
 
 /// The most states that are read at once, each of which can fill a response.
@@ -64,7 +65,12 @@ pub(super) async fn scan_states(
 }
 
 /// Adds an item if the record is a state or the marks of a deletion. The state follows the marks.
-fn add_record(items: &mut Vec<Item>, key: &[u8], value: &[u8], time: u64) -> Result<(), Refusal> {
+fn add_record(
+    items: &mut Vec<Item>,
+    key: &[u8],
+    value: &[u8],
+    time: WallTime,
+) -> Result<(), Refusal> {
     let entity = entity_of(key)?;
     let keys = EntityKeys(entity);
 

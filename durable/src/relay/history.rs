@@ -25,7 +25,6 @@ use super::table::{InboxTable, in_time};
 use crate::error::CommandError;
 use crate::handle::OwnedShard;
 use crate::runtime::EntityRuntime;
-use crate::schedule::millis;
 use crate::shard::commit::Commit;
 use crate::shard::queue::INBOX_SENDER;
 use crate::store::Scan;
@@ -116,7 +115,7 @@ impl<'a> History<'a> {
 
     async fn expire_rows(&self, last: BatchId) -> Result<Expired, Refusal> {
         let now = self.shard.engine.wall_time();
-        let cutoff = now.saturating_sub(millis(self.retention));
+        let cutoff = now - self.retention;
         in_time(self.table.expire(last, cutoff)).await
     }
 

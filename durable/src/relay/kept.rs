@@ -5,6 +5,7 @@ use greenroom::Failure;
 use serde::{Deserialize, Serialize};
 
 use super::row::RowId;
+use crate::wall_time::WallTime;
 
 /// The most batches that one statement lists or deletes.
 pub(super) const MAX_BATCHES: usize = 64;
@@ -25,7 +26,7 @@ pub(super) trait KeptRows: Send + Sync {
         &'a self,
         last: BatchId,
         batches: &'a [TakenBatch],
-        now: u64,
+        now: WallTime,
     ) -> BoxFuture<'a, Result<(), Failure>>;
 
     /// Removes the batches from the sequence number `from` on. Their rows wait again, in the order
@@ -33,7 +34,7 @@ pub(super) trait KeptRows: Send + Sync {
     fn give_back(&self, last: BatchId, from: i64) -> BoxFuture<'_, Result<(), Failure>>;
 
     /// Deletes the oldest batches that were kept before `cutoff`, also those of earlier owners.
-    fn expire(&self, last: BatchId, cutoff: u64) -> BoxFuture<'_, Result<Expired, Failure>>;
+    fn expire(&self, last: BatchId, cutoff: WallTime) -> BoxFuture<'_, Result<Expired, Failure>>;
 
     /// Uses up the operator's [consent](Tail::accepts_gap). With `restart_after`, it also deletes
     /// all batches, and continues the log after that one.

@@ -18,6 +18,7 @@ use super::memory_state::{Clock, Tables};
 use super::message::InboxMessage;
 use super::row::{Row, RowId};
 use super::table::{Backlog, Filter, InboxTable, Page, Unread};
+use crate::wall_time::WallTime;
 
 /// The time that a change takes, so that a fault can come between a commit and its statement.
 const CHANGE_LATENCY: Duration = Duration::from_millis(5);
@@ -179,7 +180,7 @@ impl InboxTable for MemoryInbox {
         Box::pin(ready(Ok(())))
     }
 
-    fn observe_clock(&self, now: u64) {
+    fn observe_clock(&self, now: WallTime) {
         self.0.lock().clock.observe(now);
     }
 
@@ -215,7 +216,7 @@ impl KeptRows for MemoryInbox {
         &'a self,
         last: BatchId,
         batches: &'a [TakenBatch],
-        now: u64,
+        now: WallTime,
     ) -> BoxFuture<'a, Result<(), Failure>> {
         self.change(last, move |tables| tables.keep(batches, now))
     }
@@ -224,7 +225,7 @@ impl KeptRows for MemoryInbox {
         self.change(last, move |tables| tables.give_back(from))
     }
 
-    fn expire(&self, last: BatchId, cutoff: u64) -> BoxFuture<'_, Result<Expired, Failure>> {
+    fn expire(&self, last: BatchId, cutoff: WallTime) -> BoxFuture<'_, Result<Expired, Failure>> {
         self.change(last, move |tables| tables.expire(cutoff))
     }
 

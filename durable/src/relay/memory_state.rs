@@ -9,7 +9,7 @@ use super::kept::{BatchId, Expired, KeptBatch, MAX_BATCHES, OUT_OF_STEP, Tail, T
 use super::message::tag_of;
 use super::row::{Row, RowId};
 use super::table::{Filter, Page, Unread};
-use crate::schedule::millis;
+use crate::wall_time::{WallTime, millis};
 
 /// All that a restore replaces.
 #[derive(Clone, Default)]
@@ -21,7 +21,7 @@ pub(super) struct Tables {
     /// The oldest first.
     taken: VecDeque<StoredBatch>,
     expired: BatchId,
-    expired_until: u64,
+    expired_until: WallTime,
     pub(super) accepts_gap: bool,
     open: BTreeSet<i64>,
     next_transaction: i64,
@@ -37,7 +37,7 @@ pub(super) struct StoredRow {
 #[derive(Clone)]
 struct StoredBatch {
     id: BatchId,
-    taken_at: u64,
+    taken_at: WallTime,
     rows: Vec<StoredRow>,
 }
 
@@ -145,14 +145,14 @@ impl Tables {
         Tail {
             batches: batches.collect(),
             expired: self.expired,
-            expired_until: self.expired_until.cast_signed(),
+            expired_until: self.expired_until.as_millis().cast_signed(),
             begun_at: i64::MIN,
             accepts_gap: self.accepts_gap,
             prepared: Vec::new(),
         }
     }
 
-    pub(super) fn keep(&mut self, batches: &[TakenBatch], now: u64) {
+    pub(super) fn keep(&mut self, batches: &[TakenBatch], now: WallTime) {
         for TakenBatch { id, rows, .. } in batches {
             let rows = rows.iter().filter_map(|row| self.remove(*row)).collect();
             self.taken.push_back(StoredBatch {
@@ -177,7 +177,7 @@ impl Tables {
         }
     }
 
-    pub(super) fn expire(&mut self, cutoff: u64) -> Expired {
+    pub(super) fn expire(&mut self, cutoff: WallTime) -> Expired {
         let mut oldest = self.taken.iter().take(MAX_BATCHES);
         let last_due = oldest.rposition(|batch| batch.taken_at < cutoff);
         if let Some(index) = last_due {
@@ -212,7 +212,8 @@ pub(super) struct Clock {
 
 impl Clock {
     /// Follows the slowest node, so that a clock that a fault has advanced hides no doubt.
-    pub(super) fn observe(&mut self, now: u64) {
+    pub(super) fn observe(&mut self, now: WallTime) {
+        let now = now.as_millis();
         if self.estimate().is_none_or(|estimate| now < estimate) {
             self.reference = Some((now, Instant::now()));
         }

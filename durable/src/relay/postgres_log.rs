@@ -15,6 +15,7 @@ use super::kept::{BatchId, Expired, KeptBatch, KeptRows, MAX_BATCHES, Tail, Take
 use super::postgres::PostgresInbox;
 use super::row::ROW_OVERHEAD;
 use super::scope::{Scope, check_guards, check_owner, millis_of};
+use crate::wall_time::WallTime;
 
 /// The condition of each change in a statement of [`PostgresInbox::change`].
 const IS_ALLOWED: &str = "(SELECT is_owner AND is_in_step FROM guards)";
@@ -95,7 +96,7 @@ impl KeptRows for PostgresInbox {
         &'a self,
         last: BatchId,
         batches: &'a [TakenBatch],
-        now: u64,
+        now: WallTime,
     ) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
             let mut columns = [const { Vec::<i64>::new() }; 5];
@@ -155,7 +156,7 @@ impl KeptRows for PostgresInbox {
         })
     }
 
-    fn expire(&self, last: BatchId, cutoff: u64) -> BoxFuture<'_, Result<Expired, Failure>> {
+    fn expire(&self, last: BatchId, cutoff: WallTime) -> BoxFuture<'_, Result<Expired, Failure>> {
         Box::pin(async move {
             let scope = self.scope();
             let Scope {
@@ -268,7 +269,8 @@ fn tail_sql(scope: &Scope) -> String {
 }
 
 /// Returns the changes that move the rows in the parameters to their batches.
-fn keep_sql(scope: &Scope, now: u64) -> String {
+fn keep_sql(scope: &Scope, now: WallTime) -> String {
+    let now = now.as_millis();
     let Scope {
         inbox,
         taken,
@@ -317,7 +319,8 @@ fn keep_sql(scope: &Scope, now: u64) -> String {
 }
 
 /// Returns the changes that delete the oldest batches of each log. `due` has the last of each.
-fn expire_sql(scope: &Scope, cutoff: u64) -> String {
+fn expire_sql(scope: &Scope, cutoff: WallTime) -> String {
+    let cutoff = cutoff.as_millis();
     let Scope { log, taken, .. } = scope;
     let oldest = format!(
         "SELECT ctid, sequence, token, taken_at FROM {taken} AS taken

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::store::records::{KeySeed, digest};
+use crate::wall_time::WallTime;
 
 /// The most bytes that the records of a row take in a commit, besides the row itself.
 pub(super) const ROW_OVERHEAD: usize = 512;
@@ -42,7 +43,7 @@ impl Row {
     /// Returns what the idempotency keys of its consequences follow from. That is the same whenever
     /// it is taken.
     pub(super) fn seed(&self, log_begun_at: i64) -> KeySeed {
-        let earliest = self.id.inserted_at.cast_unsigned();
+        let earliest = WallTime::from_millis(self.id.inserted_at.cast_unsigned());
         if self.id.inserted_at > log_begun_at {
             KeySeed::new(&("row", self.id, digest(&self.message)), earliest)
         } else {
@@ -72,7 +73,7 @@ mod tests {
         assert_eq!(row(700, "a").seed(49), row(-1, "a").seed(10));
         assert_ne!(row(700, "a").seed(49), row(700, "b").seed(49));
 
-        let released = KeySeed::new(&("row", 700_i64, 3_i64, 50_i64), 50);
+        let released = KeySeed::new(&("row", 700_i64, 3_i64, 50_i64), WallTime::from_millis(50));
         assert_eq!(row(700, "a").seed(50), released);
     }
 }

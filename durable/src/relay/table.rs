@@ -11,6 +11,7 @@ use super::claimant::{ClaimError, Claimant};
 use super::kept::{BatchId, KeptRows};
 use super::message::RecipientTag;
 use super::row::Row;
+use crate::wall_time::WallTime;
 use crate::wire::Refusal;
 
 /// The time after which a statement is given up, and its connection closed.
@@ -28,7 +29,7 @@ pub(super) trait InboxTable: KeptRows {
     fn disconnect(&self) {}
 
     /// Tells a table that has no clock of its own the wall time, in milliseconds.
-    fn observe_clock(&self, _now: u64) {}
+    fn observe_clock(&self, _now: WallTime) {}
 
     /// Returns the first waiting rows that `unread` and `filter` select, by [`Row::transaction`]
     /// and number. Their [sizes](Row::size) add up to at most `max_size`, unless there is only one.

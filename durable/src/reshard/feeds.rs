@@ -13,6 +13,7 @@ use crate::store::records::{
     FORMAT, FeedEntry, ShardKey, StoredCursor, StoredHead, Trim, decode, decode_feed_row, digest,
     encode, encode_into, feed_row,
 };
+use crate::wall_time::WallTime;
 
 /// The size at which a row ends. It then has about as many entries as one from a tail.
 const ROW_SIZE: usize = 1 << 10;
@@ -37,7 +38,7 @@ struct NewShard {
     /// The entries that have no row yet.
     row: Vec<u8>,
     /// The latest time of an item.
-    time: u64,
+    time: WallTime,
     /// In the order of the projections.
     cursors: Vec<StoredCursor>,
 }

@@ -8,13 +8,13 @@ use greenroom_protocols_core::sharding::shard_of;
 
 use super::feeds::{Emit, Feeds};
 use crate::sagas::{PARTITIONS, key_of};
-use crate::schedule::MAX_MILLIS;
 use crate::shard::queue::projection_of;
 use crate::shard::tail::join_expiries;
 use crate::store::record_kind::RecordKind;
 use crate::store::records::{
     MessageId, Position, Queued, ShardKey, StoredCursor, StoredParked, TailEntry, decode, encode,
 };
+use crate::wall_time::WallTime;
 
 /// One of the [`passes`](crate::store::record_kind::passes).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -150,8 +150,7 @@ impl Resharder {
 
         self.shard = shard as u32;
         for (due, keys) in join_expiries(expiries) {
-            // A due time of 0 would be that of a message.
-            self.move_expiry(due.clamp(1, MAX_MILLIS), keys, emit)?;
+            self.move_expiry(due.min(WallTime::LATEST), keys, emit)?;
         }
         Ok(())
     }
@@ -180,7 +179,7 @@ impl Resharder {
 
                 emit(shard, &key, value)
             }
-            Queued::Expiry(keys) => self.move_expiry(position.due, keys, emit),
+            Queued::Expiry(keys) => self.move_expiry(position.due(), keys, emit),
             Queued::ListExpiry(prefix, _) => emit(self.shard_of_key(&prefix)?, &key, value),
             Queued::Trim(mut trim) => {
                 self.feeds.postpone(&mut trim);
@@ -193,7 +192,7 @@ impl Resharder {
     /// Divides a list of expiring `keys`. Each part gets its own ID, for a later merge of shards.
     fn move_expiry(
         &mut self,
-        due: u64,
+        due: WallTime,
         keys: Vec<Bytes>,
         emit: &mut Emit<'_>,
     ) -> Result<(), Failure> {
@@ -210,7 +209,7 @@ impl Resharder {
                 counter: self.created,
             };
 
-            let key = ShardKey::Queue(Position { due, id }).encode();
+            let key = ShardKey::Queue(Position::due_at(due, id)).encode();
             emit(shard, &key, &encode(&Queued::Expiry(keys)))?;
         }
         Ok(())

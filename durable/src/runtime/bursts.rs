@@ -10,7 +10,7 @@ use super::EntityRuntime;
 use super::gate::Demand;
 use super::resend::Target;
 use crate::error::CommandError;
-use crate::store::records::{MessageId, Position};
+use crate::store::records::Position;
 use crate::wire::{ParkedRequest, Request, Resolution};
 
 /// The start of the reserved keys to which the calls are sent.
@@ -50,10 +50,7 @@ impl EntityRuntime {
 
         // A reserved entity sends nothing, so it looks for a parked message in vain.
         let parked = ParkedRequest {
-            position: Position {
-                due: 0,
-                id: MessageId::default(),
-            },
+            position: Position::FIRST,
             resolution: Resolution::Retry,
         };
         let request = move |_: &_, _, reply| Request::Resolve(Box::new(parked), reply);

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use super::EntityRuntime;
 use crate::engine::Engine;
 use crate::handle::SharedEngine;
-use crate::schedule::unix_millis;
+use crate::wall_time::WallTime;
 
 impl EntityRuntime {
     /// Describes a write that `partition` of the store has not acknowledged within `limit`.
@@ -33,7 +33,7 @@ impl EntityRuntime {
     #[doc(hidden)]
     #[must_use]
     pub fn unfinished(&self, due_by: SystemTime) -> Vec<String> {
-        let due_by = unix_millis(due_by);
+        let due_by = WallTime::from(due_by);
 
         let mut unfinished = Vec::new();
         for engine in self.engines() {

@@ -17,8 +17,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::schedule::millis;
 use crate::store::records::CallId;
+use crate::wall_time::millis;
 use crate::wire::Finished;
 
 pub(crate) struct Session {

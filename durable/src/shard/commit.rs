@@ -10,6 +10,7 @@ use crate::store::records::{
     Address, CallId, FeedEntry, Position, Queued, ShardKey, TailEntry, Trim, encode, encode_into,
 };
 use crate::store::task_records::{StoredTask, TaskSummary};
+use crate::wall_time::WallTime;
 
 /// The bytes that a change takes in a write, besides its key and value.
 const CHANGE_OVERHEAD: usize = 16;
@@ -92,8 +93,8 @@ pub(crate) struct Commit {
     pub(crate) state_change: Option<Item>,
     /// It is enqueued once the commit has its place in the feed.
     pub(crate) trim: Option<Trim>,
-    /// The latest due time of the outcomes that it enqueues, or 0.
-    pub(crate) latest_outcome: u64,
+    /// The latest due time of the outcomes that it enqueues.
+    pub(crate) latest_outcome: Option<WallTime>,
 }
 
 impl Commit {

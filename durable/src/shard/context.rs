@@ -11,12 +11,12 @@ use super::settings::Settings;
 use super::state::Ownership;
 use super::tail::MAX_TAIL_AGE;
 use crate::attempt::TaskError;
-use crate::schedule::{MAX_MILLIS, millis};
 use crate::store::SHARD_BITS;
 use crate::store::records::{
     Address, Body, Destination, MessageId, Position, Queued, TailEntry, encode,
 };
 use crate::store::task_records::Source;
+use crate::wall_time::WallTime;
 
 /// The shortest time between two checks of a record in an inbox, so that a short retention costs
 /// little.
@@ -48,8 +48,7 @@ pub(crate) struct CommitContext<'a> {
     pub(crate) settings: &'a Settings,
     ids: &'a MessageIds,
     ownership: Ownership,
-    /// In milliseconds since the Unix epoch.
-    pub(crate) now: u64,
+    pub(crate) now: WallTime,
 }
 
 impl<'a> CommitContext<'a> {
@@ -57,7 +56,7 @@ impl<'a> CommitContext<'a> {
         settings: &'a Settings,
         ids: &'a MessageIds,
         ownership: Ownership,
-        now: u64,
+        now: WallTime,
     ) -> Self {
         Self {
             settings,
@@ -68,20 +67,21 @@ impl<'a> CommitContext<'a> {
     }
 
     /// Returns a new position in the queue, which is due at the wall time `due`.
-    pub(crate) fn position(self, due: u64) -> Position {
+    pub(crate) fn position(self, due: WallTime) -> Position {
         let id = self.ids.next(self.ownership);
-        Position { due, id }
+        Position::due_at(due, id)
     }
 
     /// Returns a new position in the queue for a record that expires at the wall time `at`.
-    pub(crate) fn expiry_position(self, at: u64) -> Position {
+    pub(crate) fn expiry_position(self, at: WallTime) -> Position {
         // Whole seconds, so that many expire in one read.
-        self.position(at.clamp(1, MAX_MILLIS).next_multiple_of(1_000))
+        let millis = at.min(WallTime::LATEST).as_millis();
+        self.position(WallTime::from_millis(millis.next_multiple_of(1_000)))
     }
 
     /// Has the record `key` deleted after `retention`.
     pub(crate) fn add_expiry(self, commit: &mut Commit, key: &[u8], retention: Duration) {
-        let due = self.now.saturating_add(millis(retention));
+        let due = self.now + retention;
 
         // The records of one tail expire with the last of them, which must add little to their
         // time.
@@ -108,15 +108,15 @@ impl<'a> CommitContext<'a> {
             since: self.now,
             body: Arc::new(body),
         };
-        commit.enqueue_message(self.ownership.shard, self.position(0), entry);
+        let position = Position::of_message(self.ids.next(self.ownership));
+        commit.enqueue_message(self.ownership.shard, position, entry);
     }
 
     /// Adds an outcome for `entity` of this shard to `commit`. It is queued like a timer, so that
     /// it is retried and parked by itself.
     pub(crate) fn enqueue_outcome(self, commit: &mut Commit, entity: &Arc<str>, body: Arc<Body>) {
-        // A due time of 0 would make it a message.
-        let due = self.now.max(1);
-        commit.latest_outcome = commit.latest_outcome.max(due);
+        let due = self.now;
+        commit.latest_outcome = commit.latest_outcome.max(Some(due));
 
         let entry = Queued::Message {
             sender: Arc::clone(entity),
@@ -145,8 +145,8 @@ impl<'a> CommitContext<'a> {
     /// Adds the next check of the record `key` in the inbox of `entity` to `commit`.
     pub(crate) fn schedule_cleanup(self, commit: &mut Commit, entity: &Arc<str>, key: &[u8]) {
         let retention = self.settings.config.request_retention;
-        let delay = millis(retention.max(MIN_CHECK_INTERVAL));
-        let position = self.expiry_position(self.now.saturating_add(delay));
+        let delay = retention.max(MIN_CHECK_INTERVAL);
+        let position = self.expiry_position(self.now + delay);
 
         let entry = Queued::Message {
             sender: Arc::clone(entity),
@@ -154,7 +154,7 @@ impl<'a> CommitContext<'a> {
                 destination: Destination::Cleanup,
                 key: Arc::clone(entity),
             },
-            since: position.due,
+            since: position.due(),
             body: Arc::new(Body::message(Bytes::copy_from_slice(key))),
         };
         commit.enqueue(position, encode(&entry));

@@ -17,6 +17,7 @@ use super::tail::feed_entries;
 use crate::store::UNKNOWN_FORMAT;
 use crate::store::provenance::Provenance;
 use crate::store::records::{FORMAT, FeedEntry, StoredHead, decode};
+use crate::wall_time::WallTime;
 use crate::wire::Refusal;
 
 /// The size of the events at which a page of the feed ends.
@@ -46,7 +47,7 @@ pub(crate) struct Feed {
     /// The generation of the shard's owner, which is also in the head.
     generation: u64,
     /// See [`StoredHead::forgotten_until`].
-    forgotten_until: Option<u64>,
+    forgotten_until: Option<WallTime>,
     /// See [`StoredHead::layout`].
     pub(crate) layout: u32,
 }
@@ -56,8 +57,7 @@ pub(crate) struct Feed {
 pub(crate) struct Item {
     pub(crate) entity: Arc<str>,
     pub(crate) number: u64,
-    /// In milliseconds since the Unix epoch.
-    pub(crate) time: u64,
+    pub(crate) time: WallTime,
     pub(crate) content: Content,
     pub(crate) provenance: Option<Box<Provenance>>,
 }
@@ -124,18 +124,18 @@ impl Feed {
     ///
     /// The stored one keeps it rising if a clock is behind. The clock, `now` in milliseconds, does
     /// so if the shard was restored from a backup but the recipients of its messages were not.
-    pub(crate) fn begin_generation(&mut self, now: u64) -> u64 {
-        self.generation = now.max(self.generation + 1);
+    pub(crate) fn begin_generation(&mut self, now: WallTime) -> u64 {
+        self.generation = now.as_millis().max(self.generation + 1);
         self.stored = None;
         self.generation
     }
 
-    pub(crate) const fn forgotten_until(&self) -> Option<u64> {
+    pub(crate) const fn forgotten_until(&self) -> Option<WallTime> {
         self.forgotten_until
     }
 
     /// Notes that a record of an inbox with the time `since` is about to be removed.
-    pub(crate) fn forget(&mut self, since: u64) {
+    pub(crate) fn forget(&mut self, since: WallTime) {
         if Some(since) > self.forgotten_until {
             self.forgotten_until = Some(since);
             self.stored = None;

@@ -9,11 +9,11 @@ use super::commit::ResendableCall;
 use super::feed::Feed;
 use super::queue::{Pending, Route, dispatchable};
 use super::state::{Ownership, Shard};
-use crate::schedule::Now;
 use crate::store::records::{
     Position, ShardKey, StoredCursor, StoredRetry, TailEntry, decode, successor,
 };
 use crate::store::{Page, TAIL, UNKNOWN_FORMAT};
+use crate::wall_time::Now;
 use crate::wire::Refusal;
 
 /// What the store has about a shard that this node has claimed.

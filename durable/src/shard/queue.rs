@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::store::records::{Address, Body, Position, Queued};
+use crate::wall_time::WallTime;
 
 /// The start of the reserved keys that stand for projections.
 pub(crate) const PROJECTION_KEY_PREFIX: &str = "greenroom.projection.";
@@ -23,8 +24,7 @@ pub(crate) struct Route {
 #[derive(Debug, Clone)]
 pub(crate) struct Pending {
     pub(crate) position: Position,
-    /// In milliseconds since the Unix epoch.
-    pub(crate) since: u64,
+    pub(crate) since: WallTime,
     pub(crate) size: usize,
     pub(crate) body: Option<Arc<Body>>,
 }

@@ -16,6 +16,7 @@ use crate::invariant::{Violation, ensure};
 use crate::store::records::revision::floor_of;
 use crate::store::records::{CallId, Position, ShardKey, TailEntry, encode};
 use crate::store::{Owner, ShardWrite, TAIL};
+use crate::wall_time::WallTime;
 use crate::wire::{Finished, Refusal};
 
 /// The bytes that each shard takes in a write, besides its commits. They include its head.
@@ -427,7 +428,7 @@ impl Shard {
     }
 
     /// Returns the commit of a checkpoint, which must be the next one.
-    pub(super) fn checkpoint(&mut self, position: impl Fn(u64) -> Position) -> Commit {
+    pub(super) fn checkpoint(&mut self, position: impl Fn(WallTime) -> Position) -> Commit {
         let number = Some(self.tail.number());
         let is_needed = |id| {
             let call = self.calls.get(&id);

@@ -20,6 +20,7 @@ use crate::memory::MAX_BUFFER_SIZE;
 use crate::partitions::Partitions;
 use crate::store::records::Position;
 use crate::store::{Owner, Page, Scan, ShardWrite};
+use crate::wall_time::WallTime;
 use crate::wire::{Command, Refusal, not_owned};
 
 /// One shard gets this fraction of the unwritten bytes of its partition, so that one whose write
@@ -315,7 +316,7 @@ impl ShardTable {
         ownership: Ownership,
         max_size: usize,
         now: Duration,
-        position: impl Fn(u64) -> Position,
+        position: impl Fn(WallTime) -> Position,
     ) -> Result<(), Refusal> {
         let shard = owned_mut(&mut self.shards, ownership)?;
         for deletion in shard.expire_calls(now, &mut self.sessions) {

@@ -18,6 +18,7 @@ use super::commit::Commit;
 use crate::store::records::{
     CallId, FeedEntry, Position, Queued, ShardKey, TailEntry, encode, encode_into, feed_row,
 };
+use crate::wall_time::WallTime;
 
 /// The size at which a tail gets a checkpoint. Its row of the feed then has about 50 entries, and
 /// is too small for PostgreSQL to compress.
@@ -26,8 +27,8 @@ const MAX_SIZE: usize = 3 << 10;
 /// The time after which a reply or an expiry causes a checkpoint, so that none stays forever.
 pub(crate) const MAX_TAIL_AGE: Duration = Duration::from_secs(30);
 
-/// The most milliseconds by which an expiry is delayed to share an entry of the queue.
-const MAX_EXPIRY_DELAY: u64 = 60 * 60 * 1_000;
+/// The most time by which an expiry is delayed to share an entry of the queue.
+const MAX_EXPIRY_DELAY: Duration = Duration::from_hours(1);
 
 #[derive(Default)]
 pub(crate) struct Tail {
@@ -60,13 +61,13 @@ pub(crate) fn feed_entries(
 
 /// Joins the `expiries` of a tail that are due at about the same time. Returns the keys of each
 /// list, with the latest of their due times.
-pub(crate) fn join_expiries(mut expiries: Vec<(u64, &[u8])>) -> Vec<(u64, Vec<Bytes>)> {
+pub(crate) fn join_expiries(mut expiries: Vec<(WallTime, &[u8])>) -> Vec<(WallTime, Vec<Bytes>)> {
     expiries.sort_by_key(|(due, _)| *due);
 
     let mut lists = Vec::new();
     let mut rest = &expiries[..];
     while let Some((first_due, _)) = rest.first() {
-        let len = rest.partition_point(|(due, _)| due - first_due <= MAX_EXPIRY_DELAY);
+        let len = rest.partition_point(|(due, _)| due.since(*first_due) <= MAX_EXPIRY_DELAY);
         let (joined, later) = rest.split_at(len);
         rest = later;
 
@@ -139,7 +140,7 @@ impl Tail {
         &mut self,
         feed_end: u64,
         is_needed: impl Fn(CallId) -> bool,
-        position: impl Fn(u64) -> Position,
+        position: impl Fn(WallTime) -> Position,
     ) -> Commit {
         let tail = std::mem::take(&mut self.bytes);
         self.since = None;
@@ -191,13 +192,14 @@ mod tests {
 
     #[test]
     fn distant_expiries_do_not_delay_the_others() {
-        const YEAR: u64 = 365 * 24 * MAX_EXPIRY_DELAY;
+        const YEAR: u64 = 365 * 24 * 3_600_000;
 
         let keys = |keys: [&'static str; 2]| keys.map(Bytes::from).to_vec();
         let expiries = [(YEAR, "b"), (1, "a"), (YEAR + 9, "d"), (9, "c")];
-        let expiries = expiries.map(|(due, key)| (due, key.as_bytes()));
+        let expiries = expiries.map(|(due, key)| (WallTime::from_millis(due), key.as_bytes()));
 
         let lists = [(9, keys(["a", "c"])), (YEAR + 9, keys(["b", "d"]))];
+        let lists = lists.map(|(due, keys)| (WallTime::from_millis(due), keys));
         assert_eq!(join_expiries(expiries.to_vec()), lists);
     }
 }

@@ -18,6 +18,7 @@ use crate::store::records::{Address, Destination, FeedEntry, Position, Queued};
 use crate::store::{Owner, ShardWrite, TAIL};
 use crate::tests::faulty_store::{FaultyStore, SHARDS, size_of_call};
 use crate::tests::test_store::StoredShard;
+use crate::wall_time::WallTime;
 
 /// The size of about three commits.
 const MAX_SIZE: usize = 600;
@@ -117,7 +118,7 @@ impl ModelShard {
                 first: self.feed_end + 1,
                 events,
                 is_deletion: false,
-                time: 0,
+                time: WallTime::EPOCH,
             });
             self.feed_end += events;
         }
@@ -233,7 +234,7 @@ impl Run {
                 destination: Destination::Cleanup,
                 key: "a".into(),
             },
-            since: 0,
+            since: WallTime::EPOCH,
             body: Arc::default(),
         };
         commit.enqueue_message(number, position, entry);

@@ -5,20 +5,22 @@
 //! A deletion is a [`Trim`] in the shard's queue, like a timer. If it is due while a projection
 //! still needs the events, it is postponed.
 
+use std::time::Duration;
+
 use super::commit::Commit;
 use super::context::CommitContext;
 use super::feed::Feed;
-use crate::schedule::{MAX_MILLIS, millis};
 use crate::store::records::{EntityKeys, Queued, Trim, encode, feed_row};
+use crate::wall_time::WallTime;
 
 /// The most events or items that one write deletes, because a deletion blocks the store.
 const TRIM_STEP: u64 = 10_000;
 
-/// The shortest time by which a trim is postponed, in milliseconds.
-const MIN_POSTPONEMENT: u64 = 1_000;
+/// The shortest time by which a trim is postponed.
+const MIN_POSTPONEMENT: Duration = Duration::from_secs(1);
 
 /// The longest such time.
-const MAX_POSTPONEMENT: u64 = 60 * 60 * 1_000;
+const MAX_POSTPONEMENT: Duration = Duration::from_hours(1);
 
 impl CommitContext<'_> {
     /// Enqueues the trim that `commit` has scheduled, now that its items begin at `feed_end`.
@@ -56,7 +58,11 @@ impl CommitContext<'_> {
         let next = if due > self.now {
             due
         } else if slowest.is_some_and(|offset| offset < trim.offset) {
-            self.now + (self.now - due).clamp(MIN_POSTPONEMENT, MAX_POSTPONEMENT)
+            self.now
+                + self
+                    .now
+                    .since(due)
+                    .clamp(MIN_POSTPONEMENT, MAX_POSTPONEMENT)
         } else {
             delete_step(commit, feed, &mut trim);
             self.now
@@ -77,17 +83,17 @@ impl CommitContext<'_> {
     }
 
     /// Returns when `trim` is due, or `None` if events are now kept forever.
-    fn trim_due(self, trim: &Trim) -> Option<u64> {
+    fn trim_due(self, trim: &Trim) -> Option<WallTime> {
         if trim.is_deletion {
             return Some(trim.time);
         }
 
         let retention = self.settings.config.event_retention?;
-        Some(trim.time.saturating_add(millis(retention)))
+        Some(trim.time + retention)
     }
 
-    fn enqueue_trim(self, commit: &mut Commit, due: u64, trim: Trim) {
-        let position = self.position(due.clamp(1, MAX_MILLIS));
+    fn enqueue_trim(self, commit: &mut Commit, due: WallTime, trim: Trim) {
+        let position = self.position(due.min(WallTime::LATEST));
         commit.enqueue(position, encode(&Queued::Trim(trim)));
     }
 }

@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::disk_map::{MapPurge, PurgeStatus, delete_abandoned};
 use super::replicated_state::{Command, EntityStoreState};
-use crate::schedule::unix_millis;
+use crate::wall_time::WallTime;
 
 /// No event announces the end of a step, and a purge is in no hurry.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -96,7 +96,7 @@ impl Purger {
             journal: journals.journal(name),
             interval,
             reserve,
-            purged_until: Arc::new(unix_millis(system.wall_time()).into()),
+            purged_until: Arc::new(WallTime::from(system.wall_time()).as_millis().into()),
         }
     }
 
@@ -117,14 +117,14 @@ impl Purger {
         })
     }
 
-    fn now(&self) -> u64 {
-        unix_millis(self.system.wall_time())
+    fn now(&self) -> WallTime {
+        WallTime::from(self.system.wall_time())
     }
 
     /// Returns for how long deleted data may have been in the files.
     fn age(&self) -> Duration {
         let purged_until = self.purged_until.load(Ordering::Relaxed);
-        Duration::from_millis(self.now().saturating_sub(purged_until))
+        self.now().since(WallTime::from_millis(purged_until))
     }
 
     fn patience(&self) -> Duration {
@@ -137,14 +137,18 @@ impl Purger {
         let stored = records.first().and_then(|(_, time)| time.as_array());
 
         match stored.copied().map(u64::from_le_bytes) {
-            Some(time) if time <= self.now() => self.purged_until.store(time, Ordering::Relaxed),
+            Some(time) if time <= self.now().as_millis() => {
+                self.purged_until.store(time, Ordering::Relaxed)
+            }
             // The clock may have been set back.
             _ => self.store_time(self.now()).await?,
         }
         Ok(())
     }
 
-    async fn store_time(&self, time: u64) -> Result<(), Failure> {
+    async fn store_time(&self, time: WallTime) -> Result<(), Failure> {
+        let time = time.as_millis();
+
         // The journal of a node without a replica must stay empty.
         if self.log.replica().is_some() {
             let mut batch = WriteBatch::default();
@@ -170,7 +174,7 @@ impl Purger {
         self.journals.purge().await?;
         self.store_time(began_at).await?;
 
-        let millis = self.now().saturating_sub(began_at);
+        let millis = self.now().since(began_at).as_millis();
         logging::info!(millis, "purged deleted data from the files");
         Ok(())
     }

@@ -23,6 +23,7 @@ use super::records::{
     ATTEMPTS, Body, END, FAILING, KeySeed, MessageId, Position, TASKS, corrupt, decode_text,
 };
 use crate::attempt::{Task, TaskError, TaskState};
+use crate::wall_time::WallTime;
 
 /// The most bytes of a task's error that are stored.
 pub(crate) const MAX_ERROR_LEN: usize = 500;
@@ -106,7 +107,7 @@ pub(crate) struct TaskSummary {
     pub(crate) kind: Arc<str>,
     /// What it shares a limit and its turns by. It can be empty.
     pub(crate) key: Arc<str>,
-    pub(crate) started_at: u64,
+    pub(crate) started_at: WallTime,
     /// The number of attempts that have ended. While it is pending, each has an unknown outcome.
     pub(crate) attempts: u32,
     pub(crate) error: Option<String>,

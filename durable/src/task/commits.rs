@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::attempt::{TaskError, TaskState};
 use crate::shard::commit::{Commit, Progress, TaskChange};
 use crate::shard::context::CommitContext;
+use crate::store::records::Position;
 use crate::store::records::{EntityKeys, encode};
 use crate::store::task_records::{StoredTask, TaskSummary};
 
@@ -52,7 +53,7 @@ impl CommitContext<'_> {
         commit.delete_task(&task.summary);
 
         let mut summary = task.summary.clone();
-        summary.position.due = self.now;
+        summary.position = Position::due_at(self.now, summary.position.id);
         summary.state = TaskState::after(result);
         if summary.state != TaskState::Cancelled {
             summary.attempts = summary.attempts.saturating_add(1);

@@ -8,9 +8,10 @@ use greenroom_protocols::internal::retry_delay;
 use greenroom_resilience::{Backoff, Jitter};
 
 use crate::attempt::{MAX_UNCONFIRMED_REFUSALS, StepError, TaskError, TaskKind, TaskState};
-use crate::schedule::{MAX_MILLIS, millis};
 use crate::shard::commit::Progress;
+use crate::store::records::Position;
 use crate::store::task_records::StoredTask;
+use crate::wall_time::WallTime;
 use crate::wire::{Sequel, shorten};
 
 /// The delay of a task whose arguments this release cannot decode.
@@ -49,13 +50,13 @@ impl StoredTask {
 
     /// Returns the task as it is after an operator has asked for an attempt at the wall time `now`,
     /// or `None` if it is due anyway.
-    pub(crate) fn retried(&self, now: u64) -> Option<Self> {
-        if self.summary.position.due <= now {
+    pub(crate) fn retried(&self, now: WallTime) -> Option<Self> {
+        if self.summary.position.due() <= now {
             return None;
         }
 
         let mut task = self.clone();
-        task.summary.position.due = now;
+        task.summary.position = Position::due_at(now, task.summary.position.id);
         task.summary.state = TaskState::Pending;
         Some(task)
     }
@@ -69,7 +70,7 @@ impl Setback {
         kind: &TaskKind,
         task: &StoredTask,
         progress: Progress,
-        now: u64,
+        now: WallTime,
         random: u64,
     ) -> Sequel {
         let mut next = task.clone();
@@ -122,11 +123,11 @@ impl Setback {
     }
 }
 
-fn retry(mut task: StoredTask, now: u64, delay: Duration) -> Sequel {
-    let due = now.saturating_add(millis(delay)).min(MAX_MILLIS);
+fn retry(mut task: StoredTask, now: WallTime, delay: Duration) -> Sequel {
+    let due = (now + delay).min(WallTime::LATEST);
 
     // A new position keeps a repeat of this end from taking effect.
     let position = &mut task.summary.position;
-    position.due = due.max(position.due + 1);
+    *position = Position::due_at(due.max(position.due().successor()), position.id);
     Sequel::Retry(Arc::new(task))
 }

@@ -23,12 +23,12 @@ use crate::shard::commit::Progress;
 use crate::shard::state::Ownership;
 use crate::store::records::Position;
 use crate::store::task_records::{StoredTask, TaskKey};
+use crate::wall_time::WallTime;
 use crate::wire::{Demand, Permit};
 
 /// The most tasks that one read of a lane starts.
 const MAX_READ_LEN: usize = 64;
 
-/// Times are in milliseconds since the Unix epoch.
 pub(crate) struct TaskTable {
     kinds: BTreeMap<&'static str, KindQueue>,
     shards: BTreeMap<u32, ShardTasks>,
@@ -196,7 +196,7 @@ pub(crate) struct TaskCounters {
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct KeyTurn {
-    at: u64,
+    at: WallTime,
     number: u64,
 }
 
@@ -232,12 +232,12 @@ impl KindQueue {
     }
 
     /// Returns the earliest due time of a waiting task. It takes linear time.
-    pub(crate) fn first_due(&self) -> Option<u64> {
+    pub(crate) fn first_due(&self) -> Option<WallTime> {
         let lanes = self.keys.values().flat_map(|queue| &queue.lanes);
-        lanes.map(|lane| lane.first.due).min()
+        lanes.map(|lane| lane.first.due()).min()
     }
 
-    fn ready_keys(&self, now: u64) -> impl Iterator<Item = &Arc<str>> {
+    fn ready_keys(&self, now: WallTime) -> impl Iterator<Item = &Arc<str>> {
         self.turns
             .iter()
             .take_while(move |(turn, _)| turn.at <= now)
@@ -245,12 +245,12 @@ impl KindQueue {
     }
 
     /// Returns whether a new task that is due can take a slot without a permit or a turn.
-    fn has_spare_slot(&self, max_running: usize, now: u64) -> bool {
+    fn has_spare_slot(&self, max_running: usize, now: WallTime) -> bool {
         let has_waiting = self.ready_keys(now).next().is_some();
         self.slots < max_running && !has_waiting && !self.kind.is_limited()
     }
 
-    fn add_waiting(&mut self, shard: u32, task: TaskKey<'_>, count: usize, now: u64) {
+    fn add_waiting(&mut self, shard: u32, task: TaskKey<'_>, count: usize, now: WallTime) {
         let known = self.keys.get_key_value(task.key);
         let key = known.map_or_else(|| task.key.into(), |(key, _)| Arc::clone(key));
         let lanes = &mut self.keys.entry(Arc::clone(&key)).or_default().lanes;
@@ -278,13 +278,13 @@ impl KindQueue {
     }
 
     /// Gives `key` the turn that its lanes call for. One that is due keeps its place.
-    fn schedule(&mut self, key: &Arc<str>, now: u64) {
+    fn schedule(&mut self, key: &Arc<str>, now: WallTime) {
         let Some(queue) = self.keys.get_mut(key) else {
             return;
         };
 
         let waiting = queue.lanes.iter().filter(|lane| lane.waiting > 0);
-        let at = waiting.map(|lane| lane.first.due.max(now)).min();
+        let at = waiting.map(|lane| lane.first.due().max(now)).min();
         let scheduled_at = queue.turn.map(|turn| turn.at.max(now));
         if at != scheduled_at {
             self.next_turn += 1;
@@ -307,13 +307,13 @@ impl KindQueue {
     }
 
     /// Gives a slot to the oldest due lane of `key`, which then goes behind the other keys.
-    fn take_turn(&mut self, key: &Arc<str>, now: u64) {
+    fn take_turn(&mut self, key: &Arc<str>, now: WallTime) {
         let Some(queue) = self.keys.get_mut(key) else {
             return;
         };
 
         let lanes = queue.lanes.iter_mut();
-        let due = lanes.filter(|lane| lane.waiting > 0 && lane.first.due <= now);
+        let due = lanes.filter(|lane| lane.waiting > 0 && lane.first.due() <= now);
         if let Some(lane) = due.min_by_key(|lane| lane.first) {
             lane.waiting -= 1;
             lane.slots += 1;
@@ -330,11 +330,11 @@ impl KindQueue {
     }
 
     /// Returns whether a task of this kind runs, or is due by `horizon`.
-    pub(crate) fn has_work_by(&self, horizon: u64) -> bool {
+    pub(crate) fn has_work_by(&self, horizon: WallTime) -> bool {
         self.slots > 0 || self.first_due().is_some_and(|due| due <= horizon)
     }
 
-    fn demand(&self, now: u64, max_keys: usize, max_running: usize) -> Demand {
+    fn demand(&self, now: WallTime, max_keys: usize, max_running: usize) -> Demand {
         let TaskKind {
             max_concurrent,
             max_per_key,
@@ -347,7 +347,7 @@ impl KindQueue {
 
         let wanted = keys.take(max_keys).map(|key| {
             let lanes = self.keys[key].lanes.iter();
-            let due = lanes.filter(|lane| lane.first.due <= now);
+            let due = lanes.filter(|lane| lane.first.due() <= now);
             let waiting = due.map(|lane| usize::from(lane.waiting)).sum::<usize>();
 
             // So that a growing backlog does not change the report.
@@ -509,7 +509,7 @@ impl TaskTable {
     }
 
     /// Notes that `task` may be stored. One of an unknown kind waits for another release.
-    pub(crate) fn add_stored(&mut self, ownership: Ownership, task: TaskKey<'_>, now: u64) {
+    pub(crate) fn add_stored(&mut self, ownership: Ownership, task: TaskKey<'_>, now: WallTime) {
         self.needs_runner = true;
 
         let shard = self.shards.get_mut(&ownership.shard);
@@ -542,12 +542,12 @@ impl TaskTable {
         &mut self,
         ownership: Ownership,
         task: TaskKey<'_>,
-        now: u64,
+        now: WallTime,
         partitions: usize,
     ) -> bool {
         let max_slots = self.max_running / partitions.min(2);
         let shard = self.shard(ownership);
-        if task.position.due > now || !shard.is_some_and(|shard| shard.can_start(task.position)) {
+        if task.position.due() > now || !shard.is_some_and(|shard| shard.can_start(task.position)) {
             return false;
         }
 
@@ -581,7 +581,7 @@ impl TaskTable {
     }
 
     /// Notes a task that has become durable.
-    pub(crate) fn on_stored(&mut self, shard: u32, task: Arc<StoredTask>, now: u64) {
+    pub(crate) fn on_stored(&mut self, shard: u32, task: Arc<StoredTask>, now: WallTime) {
         let key = task.summary.queue_key();
         let Some(tasks) = self.shards.get_mut(&shard) else {
             return;
@@ -594,7 +594,7 @@ impl TaskTable {
         }
         self.needs_runner = true;
 
-        let is_due = key.position.due <= now;
+        let is_due = key.position.due() <= now;
         if is_due && queue.has_spare_slot(self.max_running, now) {
             queue.slots += 1;
             self.jobs.push(tasks.start(task));
@@ -685,7 +685,7 @@ impl TaskTable {
 // Slots, permits and reads.
 impl TaskTable {
     /// Fills the free slots of the kinds that need no permits.
-    pub(crate) fn fill_slots(&mut self, now: u64) {
+    pub(crate) fn fill_slots(&mut self, now: WallTime) {
         let mut served = BTreeSet::new();
         for (name, queue) in &mut self.kinds {
             if queue.kind.is_limited() {
@@ -707,7 +707,7 @@ impl TaskTable {
     }
 
     /// Fills a slot for each of `permits` that is still needed.
-    pub(crate) fn use_permits(&mut self, permits: &[Permit], now: u64) {
+    pub(crate) fn use_permits(&mut self, permits: &[Permit], now: WallTime) {
         for Permit { kind, key } in permits {
             if let Some(queue) = self.kinds.get_mut(&**kind)
                 && queue.slots < self.max_running
@@ -743,7 +743,7 @@ impl TaskTable {
         self.needs_runner |= queue.key_count() > 0 || queue.kind.is_limited();
     }
 
-    fn read_lanes(&mut self, kind: &str, key: &Arc<str>, now: u64) {
+    fn read_lanes(&mut self, kind: &str, key: &Arc<str>, now: WallTime) {
         let Some(queue) = self.kinds.get_mut(kind) else {
             return;
         };
@@ -777,7 +777,7 @@ impl TaskTable {
         read: &LaneRead,
         mut tasks: VecDeque<StoredTask>,
         rest: Option<Position>,
-        now: u64,
+        now: WallTime,
     ) {
         let queue = self
             .kinds
@@ -790,7 +790,7 @@ impl TaskTable {
             tasks.retain(|task| shard.can_start(task.summary.position));
             let rest = rest.filter(|_| shard.is_active);
 
-            let is_due = |task: &StoredTask| task.summary.position.due <= now;
+            let is_due = |task: &StoredTask| task.summary.position.due() <= now;
             while let Some(task) = tasks.pop_front_if(|task| unused > 0 && is_due(task)) {
                 self.jobs.push(shard.start(Arc::new(task)));
                 unused -= 1;
@@ -834,9 +834,9 @@ impl TaskTable {
     }
 
     /// Returns when the next key becomes ready.
-    pub(crate) fn next_due(&self, now: u64) -> Option<u64> {
+    pub(crate) fn next_due(&self, now: WallTime) -> Option<WallTime> {
         let later = KeyTurn {
-            at: now + 1,
+            at: now.successor(),
             number: 0,
         };
         let next_turns = self
@@ -846,7 +846,7 @@ impl TaskTable {
     }
 
     /// Returns what each limited kind holds, and what the first `max_keys` of its keys want.
-    pub(crate) fn demand(&mut self, now: u64, max_keys: usize) -> BTreeMap<Arc<str>, Demand> {
+    pub(crate) fn demand(&mut self, now: WallTime, max_keys: usize) -> BTreeMap<Arc<str>, Demand> {
         let mut demands = BTreeMap::new();
         for (name, queue) in &mut self.kinds {
             if !queue.kind.is_limited() {

@@ -39,7 +39,7 @@ pub(super) enum Faults {
 
 /// Returns the number of messages, timers and records of parked ones in `shard`.
 fn undelivered(shard: &StoredShard) -> usize {
-    let queue = ShardKey::queue_from(Position::first_at(0));
+    let queue = ShardKey::queue_from(Position::FIRST);
     let entries = shard
         .records
         .range(queue)

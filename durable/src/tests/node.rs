@@ -24,8 +24,8 @@ use crate::config::DurableConfig;
 use crate::engine::Engine;
 use crate::entity::definition::{CommandTarget, DurableEntity};
 use crate::runtime::EntityRuntime;
-use crate::schedule::unix_millis;
 use crate::store::records::EntityKeys;
+use crate::wall_time::WallTime;
 
 /// The number of entities.
 pub(super) const KEYS: u32 = 6;
@@ -155,7 +155,7 @@ impl TestNode {
 
     /// Returns the wall time in milliseconds since the Unix epoch.
     pub(super) fn now(&self) -> u64 {
-        unix_millis(self.runtime.system().wall_time())
+        WallTime::from(self.runtime.system().wall_time()).as_millis()
     }
 
     /// Counts the case `name` if it has `happened`.

@@ -11,7 +11,8 @@ use tokio::time::sleep;
 
 use crate::entity::context::EntityContext;
 use crate::entity::definition::{CommandTarget, DurableEntity, Output};
-use crate::schedule::{Schedule, system_time, unix_millis};
+use crate::schedule::Schedule;
+use crate::wall_time::WallTime;
 
 /// The error of a message or a timer that never succeeds.
 pub(super) const POISON: &str = "it is poison";
@@ -103,7 +104,7 @@ impl Recorder {
             }
             Action::Receive { letter, .. } => self.attempt(*letter)?,
             Action::SetTimer(alarm) => {
-                let mut schedule = Schedule::at(system_time(alarm.due));
+                let mut schedule = Schedule::at(WallTime::from_millis(alarm.due).into());
                 if let Some(period) = alarm.period {
                     schedule = schedule.every(Duration::from_millis(period));
                 }
@@ -116,7 +117,7 @@ impl Recorder {
             }
             Action::Ring(alarm) if alarm.is_poison => return Err(Failure::message(POISON)),
             Action::Ring(alarm) => {
-                if unix_millis(context.now()) >= alarm.until {
+                if WallTime::from(context.now()).as_millis() >= alarm.until {
                     context.cancel_timer(&alarm.name);
                 }
             }
@@ -161,9 +162,9 @@ impl DurableEntity for Recorder {
         }
         self.perform(&action, context)?;
 
-        let now = unix_millis(context.now());
+        let now = WallTime::from(context.now()).as_millis();
         let tick = context.tick().map(|tick| LoggedTick {
-            due: unix_millis(tick.due),
+            due: WallTime::from(tick.due).as_millis(),
             missed: tick.missed,
         });
         let number = context.persist(Entry { action, now, tick }).len() as u64;

@@ -10,7 +10,7 @@ use super::faulty_store::Faults;
 use super::node::{Step, TestNode, for_nodes, ms};
 use super::recorder::{Action, Alarm, Entry, LoggedTick};
 use crate::config::DurableConfig;
-use crate::schedule::millis;
+use crate::wall_time::millis;
 
 /// Due times are multiples of this, so that more are equal than fit into a page.
 const GRID: u64 = 200;

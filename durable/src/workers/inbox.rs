@@ -23,7 +23,6 @@ use tokio::time::timeout;
 
 use crate::handle::{NodeContext, OwnedShard, SharedEngine};
 use crate::router::Router;
-use crate::schedule::millis;
 use crate::shard::commit::Commit;
 use crate::store::Scan;
 use crate::store::records::{EntityKeys, Inbox, ShardKey, decode};
@@ -123,8 +122,8 @@ async fn check_record(
     let shard = OwnedShard::current(engine, engine.node.sharding.shard_of(entity))?;
     let record = read_inbox(&shard, key.to_vec()).await?;
 
-    let retention = millis(engine.config().request_retention);
-    let is_old = |record: &Inbox| record.since().saturating_add(retention) <= engine.wall_time();
+    let retention = engine.config().request_retention;
+    let is_old = |record: &Inbox| record.since() + retention <= engine.wall_time();
     let mut obsolete = record.filter(is_old);
     if let Some(record) = &obsolete {
         let [entity_type, sender] = EntityKeys(entity).decode_sender(key)?;

@@ -17,10 +17,10 @@ use crate::engine::{Deliveries, DeliveryReport};
 use crate::handle::{OwnedShard, SharedEngine};
 use crate::router::Router;
 use crate::sagas::sagas_not_started;
-use crate::schedule::millis;
 use crate::shard::queue::{Pending, Route};
 use crate::store::Owner;
 use crate::store::records::{Body, Destination, Queued, ShardKey, decode};
+use crate::wall_time::millis;
 use crate::wire::{Delivery, Message, Messages, Receipt, Refusal, Request};
 
 /// The number of attempts after which a message is logged. The first few are normal while a cluster

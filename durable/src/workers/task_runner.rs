@@ -32,8 +32,8 @@ use crate::attempt::{AttemptFuture, StepError, Task, TaskKind, TaskState};
 use crate::effects::Wakeup;
 use crate::engine::{AttemptResult, Beginning, Engine, Jobs, Lease};
 use crate::handle::{OwnedShard, SharedEngine};
+use crate::losses::Losses;
 use crate::router::Router;
-use crate::schedule::{Now, millis};
 use crate::shard::commit::Progress;
 use crate::shard::state::AwaitedWrite;
 use crate::store::Page;
@@ -41,6 +41,7 @@ use crate::store::records::{Position, decode, successor};
 use crate::store::task_records::{StoredTask, TaskKey, TaskSummary};
 use crate::task::retries::Setback;
 use crate::task::table::{AttemptJob, Job, LaneRead};
+use crate::wall_time::Now;
 use crate::wire::{AttemptEnd, DEFAULT_TIMEOUT, Refusal, Request, Sequel, TARGET};
 
 /// The fewest records in a page while the lanes of a shard are sought.
@@ -429,11 +430,11 @@ impl TaskRunner {
     fn with_duration(&self, task: &Arc<StoredTask>, start: Now) -> Arc<StoredTask> {
         let mut task = Arc::clone(task);
         let sharding = &self.engine.node.sharding;
-        if sharding.may_have_been_lost(task.summary.seed.earliest)
+        if Losses::of(sharding).may_include(task.summary.seed.earliest)
             && let Some(callback) = &mut Arc::make_mut(&mut task).callback
         {
             let duration = self.engine.now().uptime.saturating_sub(start.uptime);
-            callback.seed.earliest += millis(duration);
+            callback.seed.earliest += duration;
         }
         task
     }

@@ -1,6 +1,7 @@
 //! [`TimerReader`]: reads the entries of the queues in one partition when they are due.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::{join, join_all, try_join_all};
 use greenroom_protocols::host::Retry;
@@ -16,11 +17,12 @@ use crate::shard::state::Ownership;
 use crate::store::Page;
 use crate::store::records::revision::floor_of;
 use crate::store::records::{EntityKeys, Position, ShardKey, Trim, last_number};
+use crate::wall_time::WallTime;
 use crate::wire::Refusal;
 
-/// How far ahead the next timer is sought first, in milliseconds. A store looks beyond the record
+/// How far ahead the next timer is sought first. A store looks beyond the record
 /// that it returns, and would pass all cancelled timers that follow it.
-const LOOKAHEAD: u64 = 60_000;
+const LOOKAHEAD: Duration = Duration::from_mins(1);
 
 pub(crate) struct TimerReader {
     engine: Arc<SharedEngine>,
@@ -69,7 +71,7 @@ impl TimerReader {
         &self,
         ownership: Ownership,
         span: UnreadSpan,
-        now: u64,
+        now: WallTime,
         limit: usize,
     ) -> bool {
         let shard = OwnedShard::new(&self.engine, ownership);
@@ -103,7 +105,7 @@ impl TimerReader {
 async fn read_due(
     shard: &OwnedShard,
     span: UnreadSpan,
-    now: u64,
+    now: WallTime,
     limit: usize,
 ) -> Result<DueEntries, Refusal> {
     let keys = ShardKey::Queue(span.first).encode()..key_after(now.min(span.last_due));
@@ -137,7 +139,7 @@ async fn skip_jump(shard: &OwnedShard, trim: &mut Trim) -> Result<(), Refusal> {
 }
 
 /// Returns a page with the first entry after `now`, if it is due by `last_due`.
-async fn find_next(shard: &OwnedShard, now: u64, last_due: u64) -> Result<Page, Refusal> {
+async fn find_next(shard: &OwnedShard, now: WallTime, last_due: WallTime) -> Result<Page, Refusal> {
     let near = last_due.min(now + LOOKAHEAD);
 
     let mut page = Page::default();
@@ -150,6 +152,6 @@ async fn find_next(shard: &OwnedShard, now: u64, last_due: u64) -> Result<Page, 
 }
 
 /// Returns the first key of the queue that is due after `due`.
-fn key_after(due: u64) -> Vec<u8> {
-    ShardKey::queue_from(Position::first_at(due + 1)).start
+fn key_after(due: WallTime) -> Vec<u8> {
+    ShardKey::queue_from(Position::first_at(due.successor())).start
 }

@@ -7,6 +7,8 @@ use futures::future::OptionFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep_until};
 
+use crate::wall_time::WallTime;
+
 /// The delays before a failed call to the store or to another node is repeated.
 pub(crate) const RETRY_DELAYS: RangeInclusive<Duration> =
     Duration::from_millis(10)..=Duration::from_millis(500);
@@ -38,7 +40,7 @@ pub(crate) async fn next_event<Job: Future, Signal: Future>(
 }
 
 /// Returns how long to sleep at the wall time `now` for work that is `due` later.
-pub(super) fn delay_until(due: u64, now: u64) -> Duration {
+pub(super) fn delay_until(due: WallTime, now: WallTime) -> Duration {
     debug_assert!(due > now, "work that is due must not wait");
-    Duration::from_millis(due.saturating_sub(now)).min(CLOCK_CHECK_INTERVAL)
+    due.since(now).min(CLOCK_CHECK_INTERVAL)
 }

@@ -62,33 +62,10 @@ impl Sharding {
         }
     }
 
-    /// Returns whether a restore may have lost the record of work that could begin at the wall time
-    /// `earliest`.
+    /// Returns the state of the pause, unless this node has not had a lease yet.
     #[doc(hidden)]
     #[must_use]
-    pub fn may_have_been_lost(&self, earliest: u64) -> bool {
-        let pause = self.granted_pause();
-        pause.is_none_or(|pause| pause.may_have_been_lost(earliest))
-    }
-
-    /// Returns the earliest wall time of work that begins at `now`, for
-    /// [`may_have_been_lost`](Self::may_have_been_lost).
-    ///
-    /// Work from the pause after a restore must stay in doubt, although the end of the pause is
-    /// recorded by the clock of another node, which may be behind.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn earliest_time(&self, now: u64) -> u64 {
-        const MAX_CLOCK_DIFFERENCE_MILLIS: u64 = 60_000;
-
-        if self.pause_reason() == Some(PauseReason::Restore) {
-            now.saturating_sub(MAX_CLOCK_DIFFERENCE_MILLIS)
-        } else {
-            now
-        }
-    }
-
-    fn granted_pause(&self) -> Option<Pause> {
+    pub fn granted_pause(&self) -> Option<Pause> {
         self.routing.region.lock().pause()
     }
 

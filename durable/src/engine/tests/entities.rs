@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom_protocols_core::sharding::shard_of;
@@ -19,6 +20,7 @@ use crate::store::records::{
 };
 use crate::store::task_records::{StoredTask, TaskKey, TaskSummary};
 use crate::tests::faulty_store::SHARDS;
+use crate::wall_time::WallTime;
 
 impl Run {
     /// Returns the claim of `shard`, if it admits a request. Otherwise, a request waits.
@@ -52,10 +54,10 @@ impl Run {
         let sender = entities.nth(self.pick(2)).expect("each shard has keys");
 
         for _ in 0..=self.pick(2) {
-            let due = self.time + self.rng.random_below(3) * 40;
+            let due = self.time + Duration::from_millis(self.rng.random_below(3) * 40);
             match self.pick(4) {
-                0 => self.enqueue(&mut commit, ownership, sender.as_str().into(), 0),
-                1 => self.enqueue(&mut commit, ownership, sender.as_str().into(), due),
+                0 => self.enqueue(&mut commit, ownership, sender.as_str().into(), None),
+                1 => self.enqueue(&mut commit, ownership, sender.as_str().into(), Some(due)),
                 2 => self.start_task(&mut commit, ownership),
                 _ => commit.add_to_feed(&FeedEntry {
                     entity: "a",
@@ -69,7 +71,7 @@ impl Run {
         }
 
         if self.rng.random_bool(0.3) {
-            let call = CallId::from([1, self.time, self.rng.next_u64()]);
+            let call = CallId::from([1, self.time.as_millis(), self.rng.next_u64()]);
             commit.store_reply(call, 100, b"reply");
         }
         self.commit(ownership, commit);
@@ -81,9 +83,10 @@ impl Run {
         commit: &mut Commit,
         ownership: Ownership,
         sender: Arc<str>,
-        due: u64,
+        due: Option<WallTime>,
     ) {
-        let position = self.engine.context(self.now(), ownership).position(due);
+        let id = self.engine.ids.next(ownership);
+        let position = due.map_or(Position::of_message(id), |due| Position::due_at(due, id));
         let recipient = if position.is_timer() {
             Arc::clone(&sender)
         } else {
@@ -173,7 +176,7 @@ impl Run {
     }
 
     fn cancel_timer(&mut self, ownership: Ownership) {
-        let timers = ShardKey::queue_from(Position::first_at(1));
+        let timers = ShardKey::queue_from(Position::FIRST_TIMER);
         if let Some((key, value)) = self.pick_record(ownership, timers)
             && let Ok(ShardKey::Queue(position)) = ShardKey::decode(&key)
             && let Ok(Queued::Message { sender, to, .. }) = decode(&value)

@@ -25,11 +25,11 @@ use crate::config::DurableConfig;
 use crate::cursor::rounds::RoundConfig;
 use crate::effects::{Action, Effects, Wakeup};
 use crate::partitions::Partitions;
-use crate::schedule::Now;
 use crate::shard::queue::PROJECTION_KEY_PREFIX;
 use crate::shard::settings::Settings;
 use crate::shard::state::Shard;
 use crate::tests::faulty_store::{FaultyStore, SHARDS};
+use crate::wall_time::{Now, WallTime};
 use crate::wire::{Control, ProjectionRequest, Response};
 
 const STEPS: usize = 400;
@@ -44,14 +44,13 @@ const BACKOFF: Backoff =
     Backoff::exponential(Duration::from_millis(10)..=Duration::from_millis(100));
 
 /// The wall time at the start of a run.
-const START: u64 = 1_000_000;
+const START: WallTime = WallTime::from_millis(1_000_000);
 
 struct Run {
     rng: SeededRng,
     engine: Engine,
     model: Model,
-    /// The wall time.
-    time: u64,
+    time: WallTime,
     /// The epoch of each shard that is assigned to the node.
     epochs: Vec<Option<u64>>,
     /// The shards in which attempts may begin.
@@ -118,7 +117,7 @@ impl Run {
 
     fn now(&self) -> Now {
         Now {
-            uptime: Duration::from_millis(self.time - START),
+            uptime: self.time.since(START),
             wall: self.time,
         }
     }
@@ -164,11 +163,14 @@ impl Run {
         match self.pick(200) {
             0 => self.model.fence(shard),
             1 => self.assign(shard, None),
-            2..6 => self.assign(shard, self.epochs[shard as usize].or(Some(self.time))),
+            2..6 => self.assign(
+                shard,
+                self.epochs[shard as usize].or(Some(self.time.as_millis())),
+            ),
             6 => self.release(&self.released ^ &BTreeSet::from([shard])),
             7 => self.control_projection(shard, Control::Pause),
             8 => self.control_projection(shard, Control::Resume),
-            9..20 => self.time += self.rng.random_below(60),
+            9..20 => self.time += Duration::from_millis(self.rng.random_below(60)),
             20..60 => self.run_command(shard),
             60..120 => {
                 let runnable = self.runnable();
@@ -277,7 +279,10 @@ impl Run {
         self.has_faults = false;
         self.release((0..SHARDS).collect());
         for shard in 0..SHARDS {
-            self.assign(shard, self.epochs[shard as usize].or(Some(self.time)));
+            self.assign(
+                shard,
+                self.epochs[shard as usize].or(Some(self.time.as_millis())),
+            );
         }
 
         for _ in 0..10_000 {
@@ -318,7 +323,7 @@ fn engine_matches_the_model_and_asks_for_all_work_under_random_faults() {
         }
         run.drain();
 
-        assert_eq!(run.engine.unfinished(run.time, u64::MAX), [""; 0]);
+        assert_eq!(run.engine.unfinished(run.time, WallTime::LATEST), [""; 0]);
         run.model.check_finished();
         coverage += run.coverage;
     });

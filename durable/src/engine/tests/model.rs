@@ -15,6 +15,7 @@ use crate::store::task_records::TaskKey;
 use crate::store::{Owner, Page, Rejection, ShardWrite, TAIL};
 use crate::tests::faulty_store::SHARDS;
 use crate::tests::test_store::StoredShard;
+use crate::wall_time::WallTime;
 use crate::wire::Refusal;
 
 /// The first byte of the key that each commit adds. No record of the engine has it.
@@ -172,13 +173,13 @@ impl Model {
 // What has been done.
 impl Model {
     /// Checks that the work at `position` may begin at the wall time `now`.
-    pub(super) fn check_start(&self, position: Position, now: u64) {
+    pub(super) fn check_start(&self, position: Position, now: WallTime) {
         let work = &self.work[&position.id];
         assert!(
             self.is_stored(work.shard, work.commit),
             "work must be stored before it begins"
         );
-        assert!(position.due <= now, "work must wait until it is due");
+        assert!(position.due() <= now, "work must wait until it is due");
     }
 
     pub(super) fn check_attempt(&self, ownership: Ownership, id: MessageId) {

@@ -24,6 +24,7 @@ use crate::store::task_records::{StoredTask, TaskKey};
 use crate::store::{Owner, Page, Rejection, ShardWrite};
 use crate::task::retries::Setback;
 use crate::task::table::{AttemptJob, Job, LaneRead};
+use crate::wall_time::WallTime;
 use crate::wire::{Permit, Receipt, Refusal, Sequel};
 
 pub(super) const ALL: [Wakeup; 15] = [
@@ -48,7 +49,7 @@ pub(super) const ALL: [Wakeup; 15] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Sleep {
     /// Until this wall time.
-    Until(u64),
+    Until(WallTime),
     UntilWoken,
 }
 
@@ -61,7 +62,7 @@ pub(super) struct Polled {
 
 impl Polled {
     /// Creates the result for a worker that then sleeps, at most until the wall time `wake_at`.
-    fn then_sleep(has_work: bool, wake_at: Option<u64>) -> Self {
+    fn then_sleep(has_work: bool, wake_at: Option<WallTime>) -> Self {
         let sleep = Some(wake_at.map_or(Sleep::UntilWoken, Sleep::Until));
         Self { has_work, sleep }
     }
@@ -103,8 +104,8 @@ pub(super) enum Io {
 }
 
 /// Returns the wall time of `uptime`, rounded up.
-fn wall_time(uptime: Duration) -> u64 {
-    START + uptime.as_nanos().div_ceil(1_000_000) as u64
+fn wall_time(uptime: Duration) -> WallTime {
+    START + uptime.saturating_add(Duration::from_nanos(999_999))
 }
 
 // A worker runs.
@@ -137,7 +138,10 @@ impl Run {
             Wakeup::Projectors(partition) => self.poll_rounds(partition),
             Wakeup::Expiry => {
                 let has_calls = self.update(|engine, now| engine.expire_calls(now));
-                Polled::then_sleep(false, has_calls.then_some(self.time + 10_000))
+                Polled::then_sleep(
+                    false,
+                    has_calls.then_some(self.time + Duration::from_secs(10)),
+                )
             }
             Wakeup::Sender => self.poll_deliveries(),
             Wakeup::TaskRunner => self.poll_jobs(),
@@ -199,7 +203,7 @@ impl Run {
             return Polled::then_sleep(false, due.wake_at);
         }
 
-        let after = |due: u64| ShardKey::Queue(Position::first_at(due + 1)).encode();
+        let after = |due: WallTime| ShardKey::Queue(Position::first_at(due.successor())).encode();
         for (ownership, span) in due.shards {
             let end = after(self.time.min(span.last_due));
             let keys = ShardKey::Queue(span.first).encode()..end.clone();
@@ -595,7 +599,12 @@ impl Run {
         if !offsets.is_empty() && self.rng.random_bool(0.5) {
             let sender = self.engine.projection_sender(ownership.shard, PROJECTION);
             let mut commit = self.model.begin_commit();
-            self.enqueue(&mut commit, ownership, sender.expect("it has senders"), 0);
+            self.enqueue(
+                &mut commit,
+                ownership,
+                sender.expect("it has senders"),
+                None,
+            );
 
             let cursor = StoredCursor {
                 offset: offsets.end,

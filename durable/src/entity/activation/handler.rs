@@ -17,7 +17,7 @@ use super::request_use::RequestUse;
 use crate::entity::context::{HostLink, NewTimer, Scope};
 use crate::entity::definition::Output;
 use crate::entity::host::EntityHost;
-use crate::schedule::{Tick, system_time};
+use crate::schedule::Tick;
 use crate::store::records::{Body, KeySeed, MessageId, Timer};
 use crate::wire::Refusal;
 
@@ -172,7 +172,7 @@ fn begin_tick(scope: &mut Scope, timer: &Timer, body: &Body, seed: KeySeed) -> R
             ..timer.clone()
         })),
         cause: body.cause.clone(),
-        seed: Some(seed.after_ticks(missed + 1, scheduled - timer.scheduled)),
+        seed: Some(seed.after_ticks(missed + 1, scheduled.since(timer.scheduled))),
         ..Body::message(body.payload.clone())
     });
     let next = next.map(|body| NewTimer {
@@ -183,7 +183,7 @@ fn begin_tick(scope: &mut Scope, timer: &Timer, body: &Body, seed: KeySeed) -> R
 
     scope.tick = Some(Box::new(Tick {
         name: timer.name.clone(),
-        due: system_time(timer.scheduled),
+        due: timer.scheduled.into(),
         missed,
     }));
     Ok(())

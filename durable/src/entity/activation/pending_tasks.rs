@@ -152,7 +152,7 @@ mod tests {
         }
 
         for (name, position) in model {
-            assert!(!tasks.take(&name, Position::first_at(0)));
+            assert!(!tasks.take(&name, Position::FIRST));
             assert!(tasks.take(&name, position));
         }
         assert_eq!(tasks.entries.capacity() + tasks.offsets.capacity(), 0);

@@ -2,6 +2,7 @@
 
 use std::mem::{replace, take};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -13,6 +14,7 @@ use crate::entity::context::causes::{Cause, Identity};
 use crate::entity::context::{Changes, Events, NewMessage, NewTimer, Scope};
 use crate::entity::host::EntityHost;
 use crate::handle::OwnedShard;
+use crate::losses::Losses;
 use crate::schedule::Repeat;
 use crate::shard::commit::Commit;
 use crate::shard::feed::{Content, Item};
@@ -21,10 +23,11 @@ use crate::store::records::{
     Address, Destination, EntityKeys, FeedEntry, KeySeed, Marks, Position, Queued, ShardKey,
     StoredEvent, Trim, digest, encode,
 };
+use crate::wall_time::WallTime;
 use crate::wire::{Refusal, Response, Updates};
 
 /// The least time that a commit is taken to need. With it, the doubt of an endless chain ends.
-const MIN_COMMIT_MILLIS: u64 = 1;
+const MIN_COMMIT_TIME: Duration = Duration::from_millis(1);
 
 /// What changes in memory once a commit has been accepted.
 pub(crate) struct Prepared {
@@ -126,7 +129,7 @@ impl Activation {
             Origin::Call { request_use, .. } => {
                 let request_use = request_use?;
                 request_use.add_trace(shard, key, now, commit);
-                Some(request_use.seed(shard.engine.node.sharding.earliest_time(now)))
+                Some(request_use.seed(Losses::of(&shard.engine.node.sharding).earliest_time(now)))
             }
             // A timer that is set again after a restore has other times, unless they are by cron.
             Origin::Timer { timer, seed, .. } => Some(match timer.repeat {
@@ -140,8 +143,8 @@ impl Activation {
             Origin::Message { mut seed, .. } | Origin::Step { mut seed } => {
                 // The lost cluster may have been faster than this one, so only its commit counts.
                 let sharding = &shard.engine.node.sharding;
-                seed.earliest = if sharding.may_have_been_lost(seed.earliest) {
-                    seed.earliest + MIN_COMMIT_MILLIS
+                seed.earliest = if Losses::of(sharding).may_include(seed.earliest) {
+                    seed.earliest + MIN_COMMIT_TIME
                 } else {
                     now
                 };
@@ -299,7 +302,7 @@ fn prepare_messages(
             since: scope.now,
             body: Arc::new(body),
         };
-        commit.enqueue_message(shard.number(), Position { due: 0, id }, entry);
+        commit.enqueue_message(shard.number(), Position::of_message(id), entry);
     }
 }
 
@@ -333,15 +336,17 @@ fn prepare_timers(
             continue;
         };
 
-        let scheduled = body.timer.as_ref().map_or(0, |timer| timer.scheduled);
-        // At least 1, because 0 is the due time of a message.
-        let due = scheduled.max(scope.now).max(1);
+        let scheduled = body
+            .timer
+            .as_ref()
+            .map_or(scope.now, |timer| timer.scheduled);
+        let due = scheduled.max(scope.now);
 
         // The next tick of a periodic timer has the seed of that timer already.
         if body.seed.is_none() {
             body.seed = cause.derive(|| Identity::Timer(&name, fixed_time));
             if let Some(seed) = &mut body.seed {
-                seed.earliest = seed.earliest.saturating_add(due - scope.now);
+                seed.earliest += due.since(scope.now);
             }
         }
 
@@ -352,7 +357,7 @@ fn prepare_timers(
             body: Arc::new(body),
         };
         let id = shard.next_id();
-        let position = commit.enqueue_message(shard.number(), Position { due, id }, entry);
+        let position = commit.enqueue_message(shard.number(), Position::due_at(due, id), entry);
         commit.put(keys.timer(&name, position), Vec::new());
         prepared.timers.push((name, Some(position)));
         count += 1;
@@ -373,7 +378,7 @@ impl Prepared {
     }
 
     /// Adds the deletion of the entity `key` to `commit`. `time` is set if the entity has events.
-    fn delete(&mut self, key: &Arc<str>, time: Option<u64>, commit: &mut Commit) {
+    fn delete(&mut self, key: &Arc<str>, time: Option<WallTime>, commit: &mut Commit) {
         let keys = EntityKeys(key);
         let may_have_jumps = time.is_some() && floor_of(self.revision) > 0;
         if may_have_jumps {
@@ -392,7 +397,7 @@ impl Prepared {
     }
 
     /// Schedules the deletion of the events from `first` on.
-    pub(super) fn trim(&mut self, key: &Arc<str>, first: u64, time: u64, commit: &mut Commit) {
+    pub(super) fn trim(&mut self, key: &Arc<str>, first: u64, time: WallTime, commit: &mut Commit) {
         self.marks.trimmed = self.revision;
         commit.put(EntityKeys(key).marks(), encode(&self.marks));
 
@@ -427,7 +432,7 @@ fn state_item(
     host: &EntityHost,
     key: &Arc<str>,
     revision: u64,
-    time: u64,
+    time: WallTime,
     state: Option<&[u8]>,
 ) -> Item {
     let content = if host.registered.has_projections() {

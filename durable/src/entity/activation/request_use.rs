@@ -16,10 +16,10 @@
 use greenroom::codec::CodecError;
 
 use crate::handle::OwnedShard;
-use crate::schedule::{MAX_MILLIS, millis};
 use crate::shard::commit::Commit;
 use crate::store::Page;
 use crate::store::records::{EntityKeys, KeySeed, TailEntry, TraceKeys, decode, encode};
+use crate::wall_time::WallTime;
 
 /// One use of a request ID with one command.
 #[derive(Clone, Copy)]
@@ -28,8 +28,8 @@ pub(crate) struct RequestUse {
     hash: [u64; 2],
     /// The number of earlier uses that have started work.
     number: u64,
-    /// When the trace of the last of those expires, or 0.
-    previous_expiry: u64,
+    /// When the trace of the last of those expires.
+    previous_expiry: Option<WallTime>,
 }
 
 impl RequestUse {
@@ -37,7 +37,7 @@ impl RequestUse {
         Self {
             hash,
             number: 0,
-            previous_expiry: 0,
+            previous_expiry: None,
         }
     }
 
@@ -50,7 +50,7 @@ impl RequestUse {
         Ok(Self {
             hash,
             number: decode::<u64>(number)? + 1,
-            previous_expiry: TraceKeys::decode_expiry(key)?,
+            previous_expiry: Some(TraceKeys::decode_expiry(key)?),
         })
     }
 
@@ -62,18 +62,26 @@ impl RequestUse {
     ///
     /// Its work is in doubt only while a restore pauses the cluster. Nothing tells a repeat from a
     /// new request, so any longer doubt would keep new tasks with one attempt from running.
-    pub(super) fn seed(self, now: u64) -> KeySeed {
+    pub(super) fn seed(self, now: WallTime) -> KeySeed {
         KeySeed::new(&("request", self.hash, self.number), now)
     }
 
     /// Adds its trace to `commit`.
-    pub(super) fn add_trace(self, shard: &OwnedShard, entity: &str, now: u64, commit: &mut Commit) {
+    pub(super) fn add_trace(
+        self,
+        shard: &OwnedShard,
+        entity: &str,
+        now: WallTime,
+        commit: &mut Commit,
+    ) {
         let retention = shard.settings().config.request_retention;
-        let lifetime = millis(retention.saturating_add(KeySeed::TRACE_LIFETIME));
-        let due = now.saturating_add(lifetime).min(MAX_MILLIS);
+        let lifetime = retention.saturating_add(KeySeed::TRACE_LIFETIME);
+        let due = (now + lifetime).min(WallTime::LATEST);
 
         // The latest trace must come first, even if the clock or the retention has gone back.
-        let due = due.max(self.previous_expiry + 1);
+        let due = self
+            .previous_expiry
+            .map_or(due, |previous| due.max(previous.successor()));
 
         let key = TraceKeys::new(EntityKeys(entity), self.hash).expiring_at(due);
         commit.add_to_tail(&TailEntry::Expiry { due, key: &key });

@@ -24,6 +24,7 @@ use serde::Serialize;
 use crate::entity::definition::DurableEntity;
 use crate::store::records::{Address, Destination, KeySeed, MessageId, digest, encode};
 use crate::store::task_records::TaskSummary;
+use crate::wall_time::WallTime;
 
 /// The command of a task or a message.
 pub(super) struct HashedCommand {
@@ -51,7 +52,7 @@ pub(crate) enum Identity<'a> {
     Message(&'a Address, Option<[u64; 2]>),
     /// The name, and the time if the schedule names one. After a restore, a timer that sets itself
     /// for the next period would otherwise give that the keys of a period that has passed.
-    Timer(&'a str, Option<u64>),
+    Timer(&'a str, Option<WallTime>),
     /// The kind of a request's only task of that kind without a name.
     OnlyTask(&'a str),
     /// The name of the sagas of which a request starts only one.
@@ -116,7 +117,7 @@ impl<'a> Cause<'a> {
     }
 
     /// Returns the seed of work without a cause, which has the ID `id` and starts at `now`.
-    pub(crate) fn unique(&self, id: MessageId, now: u64) -> KeySeed {
+    pub(crate) fn unique(&self, id: MessageId, now: WallTime) -> KeySeed {
         KeySeed::of_id(self.entity_type, self.key, id, now)
     }
 }

@@ -26,10 +26,11 @@ use super::keys::key_text;
 use crate::error::CommandError;
 use crate::handle::OwnedShard;
 use crate::sagas::{check_id, check_size, max_value_size, sagas_not_started};
-use crate::schedule::{Schedule, Tick, system_time, unix_millis};
+use crate::schedule::{Schedule, Tick};
 use crate::shard::state::{AwaitedWrite, Ownership};
 use crate::store::records::{Address, Body, Destination, Position, Timer};
 use crate::store::task_records::StoredOutcome;
+use crate::wall_time::WallTime;
 use causes::HashedCommand;
 use task_changes::TaskChanges;
 
@@ -63,8 +64,7 @@ pub(crate) struct HostLink {
 pub(crate) struct Scope {
     /// `None` in a unit test.
     pub(crate) link: Option<HostLink>,
-    /// In milliseconds since the Unix epoch.
-    pub(crate) now: u64,
+    pub(crate) now: WallTime,
     pub(crate) tick: Option<Box<Tick>>,
     /// The committed timers.
     pub(crate) timers: BTreeMap<String, Position>,
@@ -104,7 +104,7 @@ pub(crate) struct NewMessage {
 pub(crate) struct NewTimer {
     pub(crate) body: Body,
     /// The time of its first tick, if its schedule names that instead of a delay.
-    pub(crate) fixed_time: Option<u64>,
+    pub(crate) fixed_time: Option<WallTime>,
 }
 
 impl Scope {
@@ -241,7 +241,7 @@ impl<E: DurableEntity> EntityContext<E> {
     /// Returns the time at which the command started, by the wall clock of the system.
     #[must_use]
     pub fn now(&self) -> SystemTime {
-        system_time(self.scope.now)
+        SystemTime::from(self.scope.now)
     }
 
     /// Adds `event` to the commit, applies it, and returns the new state.
@@ -340,7 +340,7 @@ impl<E: DurableEntity> EntityContext<E> {
             let fixed_time = schedule.fixed_time();
             let timer = Box::new(Timer {
                 name,
-                scheduled: unix_millis(schedule.first_tick(self.now())?),
+                scheduled: WallTime::from(schedule.first_tick(self.now())?),
                 repeat: schedule.repeat,
             });
             Ok(OutgoingTarget::Timer { timer, fixed_time })
@@ -418,7 +418,7 @@ enum OutgoingTarget {
     Entity(Address),
     Timer {
         timer: Box<Timer>,
-        fixed_time: Option<u64>,
+        fixed_time: Option<WallTime>,
     },
 }
 

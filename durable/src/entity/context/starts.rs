@@ -129,7 +129,10 @@ impl Scope {
             state: TaskState::Pending,
             position: Position::first_at(self.now),
             // The commit combines it with the cause of the command.
-            seed: KeySeed { hash, earliest: 0 },
+            seed: KeySeed {
+                hash,
+                earliest: self.now,
+            },
         };
         tasks.started.push(StoredTask {
             summary,

@@ -12,8 +12,9 @@ use super::task_changes::is_current;
 use super::{Changes, EntityContext, Scope};
 use crate::entity::definition::DurableEntity;
 use crate::sagas::SagaName;
-use crate::schedule::{Tick, system_time, unix_millis};
+use crate::schedule::Tick;
 use crate::store::records::{Address, Body, Destination, Position};
+use crate::wall_time::WallTime;
 
 /// Unit tests (feature `testkit`). See `docs/protocols/durable.md#testing` for an example.
 ///
@@ -53,7 +54,7 @@ impl<E: DurableEntity> EntityContext<E> {
 
     /// Sets the result of [`now`](Self::now).
     pub fn set_time(&mut self, now: SystemTime) {
-        self.scope.now = unix_millis(now);
+        self.scope.now = WallTime::from(now);
     }
 
     /// Sets the result of [`tick`](Self::tick) to a tick of the timer `name` that is due now.
@@ -117,7 +118,7 @@ impl<E: DurableEntity> EntityContext<E> {
                 let position = Position::first_at(timer.scheduled);
                 self.scope.timers.insert(name.clone(), position);
                 let command = decode(&payload, E::COMMAND_VERSION);
-                set.push((name, system_time(timer.scheduled), command));
+                set.push((name, SystemTime::from(timer.scheduled), command));
             }
         }
         set
@@ -130,7 +131,7 @@ impl<E: DurableEntity> EntityContext<E> {
         let changes = self.valid_changes().task_changes.take().unwrap_or_default();
 
         let names = changes.names.iter();
-        let moved = names.map(|(name, index)| (name.clone(), index.map(|_| Position::first_at(0))));
+        let moved = names.map(|(name, index)| (name.clone(), index.map(|_| Position::FIRST)));
         self.scope.pending_tasks.apply(&moved.collect());
 
         let mut started = Vec::new();

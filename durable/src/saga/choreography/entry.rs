@@ -15,6 +15,7 @@ use crate::entity::definition::{CommandTarget, DurableEntity, NoEvents, Output};
 use crate::saga::idempotency_keys::after_use;
 use crate::schedule::Schedule;
 use crate::store::records::KeySeed;
+use crate::wall_time::WallTime;
 
 /// A caller that waits for the outcome must be able to read it.
 const MIN_RETENTION: Duration = Duration::from_secs(60);
@@ -42,7 +43,7 @@ pub(super) struct Start {
     pub(super) cause: Option<[u64; 2]>,
     /// In milliseconds since the Unix epoch. 0 in format 2.
     #[serde(default)]
-    pub(super) started_at: u64,
+    pub(super) started_at: WallTime,
 }
 
 #[derive(Default, Serialize, Deserialize)]

@@ -39,9 +39,10 @@ use crate::client::subscription::Update;
 use crate::config::DurableConfig;
 use crate::entity::definition::{CommandTarget, DurableEntity};
 use crate::error::CommandError;
+use crate::losses::Losses;
 use crate::runtime::EntityRuntime;
 use crate::sagas::check_size;
-use crate::schedule::unix_millis;
+use crate::wall_time::WallTime;
 
 /// Leaves room for the name of the choreography in the key of an entity.
 const MAX_ID_LEN: usize = 512;
@@ -263,7 +264,7 @@ impl Service {
             let limit = self.max_value_size(definition);
             check_size("the input of a saga", input.len(), limit)?;
 
-            let now = unix_millis(runtime.sharding().wall_time());
+            let now = WallTime::from(runtime.sharding().wall_time());
             let start = EntryCommand::Start(Start {
                 choreography: self.name.clone(),
                 id: id.clone(),
@@ -272,7 +273,7 @@ impl Service {
                 participants: self.entity_types(definition).collect(),
                 retention: definition.config.retention,
                 cause: Some(definition.start_hash(&self.name, &id, &input)?),
-                started_at: runtime.sharding().earliest_time(now),
+                started_at: Losses::of(runtime.sharding()).earliest_time(now),
             });
             let entry = runtime.entities::<Entry>();
             let entry = entry.get(&Entry::key(&self.name, &id));

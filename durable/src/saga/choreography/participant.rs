@@ -18,10 +18,11 @@ use crate::attempt::{
 use crate::entity::context::EntityContext;
 use crate::entity::context::starts::{NewTask, Then};
 use crate::entity::definition::{CommandTarget, DurableEntity, EncodedOutcome, NoEvents, Output};
+use crate::losses::Losses;
 use crate::runtime::EntityRuntime;
 use crate::saga::input::AnyInput;
 use crate::saga::{AnyDefinition, SagaError, StepContext, StepWrites};
-use crate::schedule::unix_millis;
+use crate::wall_time::WallTime;
 
 /// The kinds of the tasks, which are also their names.
 const EXECUTE: &str = "execute";
@@ -45,7 +46,7 @@ pub(super) struct Saga {
     /// The wall time of the start in milliseconds, or of the last cancellation of the step's task.
     /// If that is before a restore, the lost cluster may have got further.
     #[serde(default)]
-    pub(super) earliest: u64,
+    pub(super) earliest: WallTime,
 }
 
 /// What a participant knows.
@@ -182,7 +183,7 @@ impl Participant {
 
     /// Lets refusals count again after a restore, because the task has been cancelled.
     fn clear_doubt(ctx: &mut EntityContext<Self>) {
-        let now = unix_millis(ctx.now());
+        let now = WallTime::from(ctx.now());
         if let Some(saga) = &mut ctx.state_mut().saga {
             saga.earliest = now;
         }
@@ -224,7 +225,7 @@ impl Participant {
         }
 
         // A compensation would leave the later steps of a lost cluster in effect.
-        let may_be_lost = self.sharding.may_have_been_lost(saga.earliest);
+        let may_be_lost = Losses::of(&self.sharding).may_include(saga.earliest);
         let result = match (handlers.execute)(context()?).await {
             Err(refusal @ StepError::Refused(_)) if may_be_lost => {
                 Err(refusal.after_unknown_attempt())

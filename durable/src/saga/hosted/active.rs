@@ -30,14 +30,15 @@ use super::host::{Resumable, SagaHost};
 use super::stored::{Entry, Failures, Outcome, Place, Start, StoredSaga, aborted, waiting_step};
 use super::wire::{Answer, Caller, SagaResult, Starter};
 use crate::handle::OwnedShard;
+use crate::losses::Losses;
 use crate::saga::stand_in::StandIn;
 use crate::saga::step_context::attempt_timed_out;
 use crate::saga::{
     Aborted, ActiveSaga, AnyDefinition, Executor, FailedStep, Outputs, SagaInput, StepContext,
     StepError, StepWrites, WaitingStep,
 };
-use crate::schedule::millis;
 use crate::store::records::{Position, encode};
+use crate::wall_time::WallTime;
 use crate::wire::{StartMessage, StepId, TARGET};
 
 /// The most bytes of an error that are kept.
@@ -121,8 +122,7 @@ pub(super) struct Active {
     pub(super) definition: Arc<AnyDefinition>,
     pub(super) machine: Saga<Bytes>,
     pub(super) input: SagaInput,
-    /// In milliseconds since the Unix epoch.
-    pub(super) started_at: u64,
+    pub(super) started_at: WallTime,
     /// The time since `started_at`. Unlike the wall clock, it never decreases.
     pub(super) now: Duration,
     /// The start, until it is part of a commit.
@@ -156,9 +156,9 @@ pub(super) struct Active {
     /// The steps of which an earlier attempt may have had an effect.
     in_doubt: BTreeSet<usize>,
     /// The earliest wall time at which any cluster can have ended the waits that have ended here.
-    earliest_wakeup: u64,
+    earliest_wakeup: Option<WallTime>,
     /// The same for each step that has begun to wait, if that gets no signal.
-    earliest_wait_ends: BTreeMap<usize, u64>,
+    earliest_wait_ends: BTreeMap<usize, WallTime>,
     has_new_errors: bool,
     pub(super) has_stored_errors: bool,
     /// The records to store with the outcome of a step, or with that of its compensation.
@@ -201,7 +201,7 @@ impl Active {
         definition: &Arc<AnyDefinition>,
         number: u64,
         input: SagaInput,
-        started_at: u64,
+        started_at: WallTime,
         now: Duration,
         machine: Saga<Bytes>,
     ) -> Box<Self> {
@@ -232,7 +232,7 @@ impl Active {
             suspension: None,
             errors: BTreeMap::new(),
             in_doubt: BTreeSet::new(),
-            earliest_wakeup: 0,
+            earliest_wakeup: None,
             earliest_wait_ends: BTreeMap::new(),
             has_new_errors: false,
             has_stored_errors: false,
@@ -276,8 +276,10 @@ impl Active {
         };
 
         let latest = log.iter().map(|entry| entry.time).max();
-        let now = latest.unwrap_or(0).max(sagas.engine.wall_time()) - started_at;
-        let now = Duration::from_millis(now);
+        let now = latest
+            .unwrap_or(started_at)
+            .max(sagas.engine.wall_time())
+            .since(started_at);
         if start.deadline != definition.config.deadline {
             Arc::make_mut(&mut plan).set_deadline(start.deadline);
         }
@@ -355,8 +357,8 @@ impl Active {
     }
 
     /// Moves the saga's time forward to `wall_time`, and fires the timers that are due.
-    pub(super) fn advance(&mut self, wall_time: u64) {
-        let age = Duration::from_millis(wall_time.saturating_sub(self.started_at));
+    pub(super) fn advance(&mut self, wall_time: WallTime) {
+        let age = wall_time.since(self.started_at);
         self.now = self.now.max(age);
 
         let next_timeout = self.machine.poll_timeout();
@@ -380,33 +382,33 @@ impl Active {
     }
 
     /// Returns the earliest wall time at which any cluster can have started the saga.
-    pub(super) fn earliest_start(&self) -> u64 {
+    pub(super) fn earliest_start(&self) -> WallTime {
         let start = self.start_message();
         start.map_or(self.started_at, |start| start.seed.earliest)
     }
 
     /// Returns the earliest wall time at which any cluster can have got this far. If that is before
     /// a restore, the next steps may have run already.
-    pub(super) fn earliest_time(&self) -> u64 {
-        self.earliest_start().max(self.earliest_wakeup)
+    pub(super) fn earliest_time(&self) -> WallTime {
+        let start = self.earliest_start();
+        self.earliest_wakeup
+            .map_or(start, |wakeup| wakeup.max(start))
     }
 
     /// Advances `earliest_wakeup` by a `record` that was written at `time`. A signal does not,
     /// because it may be the repeat of one that a lost cluster has accepted.
-    fn note_wait(&mut self, record: &SagaLogRecord<Bytes>, time: u64) {
+    fn note_wait(&mut self, record: &SagaLogRecord<Bytes>, time: WallTime) {
         let wakeup = match *record {
             SagaLogRecord::WaitStarted(step, until) => {
-                let end = self.started_at.saturating_add(millis(until));
-                let earliest_end = self
-                    .earliest_time()
-                    .saturating_add(end.saturating_sub(time));
+                let end = self.started_at + until;
+                let earliest_end = self.earliest_time() + end.since(time);
                 self.earliest_wait_ends.insert(step, earliest_end);
                 None
             }
             SagaLogRecord::WaitElapsed(step) => self.earliest_wait_ends.remove(&step),
             _ => None,
         };
-        self.earliest_wakeup = self.earliest_wakeup.max(wakeup.unwrap_or(0));
+        self.earliest_wakeup = self.earliest_wakeup.max(wakeup);
     }
 
     /// Returns whether the store has all that the saga knows.
@@ -594,7 +596,7 @@ impl Active {
         let error = attempted.result.as_ref().err();
         let retry_after = error.map_or(Duration::ZERO, StepError::requested_delay);
         let sharding = &sagas.engine.node.sharding;
-        if error.is_some() && sharding.may_have_been_lost(self.earliest_time()) {
+        if error.is_some() && Losses::of(sharding).may_include(self.earliest_time()) {
             self.in_doubt.insert(step);
         }
         let outcome = self.note_result(attempted, max_size);
@@ -813,7 +815,7 @@ impl Active {
     }
 
     /// Returns what is kept of the saga besides its log.
-    pub(super) fn outcome(&self, history_until: u64) -> Outcome {
+    pub(super) fn outcome(&self, history_until: WallTime) -> Outcome {
         let signal = |(step, name): (usize, &str)| match self.machine.signal(step) {
             SignalState::Received(_) => Some((name.to_owned(), Some(step))),
             SignalState::TimedOut => Some((name.to_owned(), None)),

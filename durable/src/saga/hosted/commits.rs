@@ -12,12 +12,13 @@ use super::stored::{Entry, Place, RUNNING, WAITING};
 use super::wire::Starter;
 use crate::attempt::TaskError;
 use crate::engine::BacklogLimit;
+use crate::losses::Losses;
 use crate::saga::Aborted;
 use crate::sagas::key_of;
-use crate::schedule::{MAX_MILLIS, millis};
 use crate::shard::commit::Commit;
 use crate::store::records::{Address, Destination, EntityKeys, Position, Queued, ShardKey, encode};
 use crate::store::task_records::Source;
+use crate::wall_time::WallTime;
 use crate::wire::Refusal;
 
 /// The numbers of runs that one write of the head reserves.
@@ -72,7 +73,7 @@ impl SagaPartition {
 
         let place = match (saga.machine.outcome(), due_time(saga), saga.place) {
             (Some(_), ..) => Place::Finished,
-            (None, Some(due), Place::Waiting(timer)) if timer.due == due => saga.place,
+            (None, Some(due), Place::Waiting(timer)) if timer.due() == due => saga.place,
             (None, Some(due), _) => Place::Waiting(self.position(due)),
             (None, None, place) => self.running_place(place),
         };
@@ -80,9 +81,9 @@ impl SagaPartition {
     }
 
     /// Returns a new position in the queue of the shard, for a timer at the wall time `due`.
-    pub(super) fn position(&self, due: u64) -> Position {
+    pub(super) fn position(&self, due: WallTime) -> Position {
         let id = self.shard.next_id();
-        Position { due, id }
+        Position::due_at(due, id)
     }
 
     /// Adds an entry with `records` to `commit`, moves `saga` to `place`, and submits the commit.
@@ -99,7 +100,7 @@ impl SagaPartition {
         let is_new = saga.log_len == 0;
 
         let entry = Entry {
-            time: saga.started_at.saturating_add(millis(saga.now)),
+            time: saga.started_at + saga.now,
             start: saga.start.take(),
             cause: saga.cause.take(),
             error: saga.abort_error(&records),
@@ -203,7 +204,7 @@ impl SagaPartition {
                 let entry = Queued::Message {
                     sender: sender(),
                     to: address,
-                    since: timer.due,
+                    since: timer.due(),
                     body: Arc::default(),
                 };
                 commit.enqueue(timer, encode(&entry));
@@ -225,7 +226,7 @@ impl SagaPartition {
         let key = self.keys.outcome(&saga.id);
         let log = Bytes::from(self.keys.log(&saga.id));
 
-        let after = |retention| context.now.saturating_add(millis(retention));
+        let after = |retention| context.now + retention;
         let until = after(config.retention);
         let history_until = after(config.history_retention).min(until);
 
@@ -269,7 +270,7 @@ impl SagaPartition {
                 "it cannot be encoded, or exceeds {limit} bytes"
             ))),
             Err(aborted @ Aborted::Refused { .. }) => Err(TaskError::Refused(aborted.to_string())),
-            Err(aborted) if sharding.may_have_been_lost(saga.earliest_start()) => {
+            Err(aborted) if Losses::of(sharding).may_include(saga.earliest_start()) => {
                 Err(TaskError::Exhausted(format!(
                     "{aborted}, but later steps may have run before a restore"
                 )))
@@ -298,16 +299,16 @@ impl SagaPartition {
 pub(super) fn is_misplaced(saga: &Active) -> bool {
     match saga.place {
         Place::Running(_) => due_time(saga).is_some(),
-        Place::Waiting(timer) => due_time(saga) != Some(timer.due),
+        Place::Waiting(timer) => due_time(saga) != Some(timer.due()),
         Place::Finished => false,
     }
 }
 
 /// Returns the wall time at which the timer of `saga` must be due, if it only waits.
-fn due_time(saga: &Active) -> Option<u64> {
+fn due_time(saga: &Active) -> Option<WallTime> {
     let until = saga.machine.waits_until()?;
 
     // Rounded up, so that the timer is not due before the wait has ended.
-    let until = millis(until.saturating_add(Duration::from_nanos(999_999)));
-    Some(saga.started_at.saturating_add(until).clamp(1, MAX_MILLIS))
+    let until = until.saturating_add(Duration::from_nanos(999_999));
+    Some((saga.started_at + until).min(WallTime::LATEST))
 }

@@ -20,15 +20,17 @@ use super::partition::SagaPartition;
 use super::requests::Limit;
 use super::stored::Start;
 use crate::handle::OwnedShard;
+use crate::losses::Losses;
 use crate::saga::StepError;
+use crate::wall_time::WallTime;
 
 impl SagaHost {
     /// Returns whether a lost cluster may have run the saga with `start`, which this one has
     /// started at the wall time `started_at`.
-    pub(super) fn may_have_lost(&self, start: &Start, started_at: u64) -> bool {
+    pub(super) fn may_have_lost(&self, start: &Start, started_at: WallTime) -> bool {
         let starter = start.starter.as_ref();
         let earliest = starter.map_or(started_at, |starter| starter.message.seed.earliest);
-        self.engine.node.sharding.may_have_been_lost(earliest)
+        Losses::of(&self.engine.node.sharding).may_include(earliest)
     }
 }
 

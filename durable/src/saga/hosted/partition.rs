@@ -150,7 +150,8 @@ impl SagaPartition {
         });
 
         let cluster_id = u64::from(cluster_id_of(shard.ownership.owner.epoch));
-        let floor = cluster_id << CLOCK_BITS | engine.wall_time().min((1 << CLOCK_BITS) - 1);
+        let floor =
+            cluster_id << CLOCK_BITS | engine.wall_time().as_millis().min((1 << CLOCK_BITS) - 1);
         let next_run = head.reserved.max(floor << RUN_BITS);
         head.epoch = floor.max(head.epoch + 1);
         head.reserved = next_run + RESERVED_RUNS;

@@ -395,7 +395,7 @@ impl SagaPartition {
             && *timer == current
         {
             // The wall clock may have been set back since it has made the timer due.
-            saga.advance(current.due);
+            saga.advance(current.due());
         }
         saga.advance(self.sagas.engine.wall_time());
 

@@ -27,8 +27,8 @@ use serde::{Deserialize, Serialize};
 use super::wire::{SagaResult, Starter};
 use crate::handle::OwnedShard;
 use crate::saga::{Aborted, HistoryEvent, HistoryEventKind, WaitingStep};
-use crate::schedule::{millis, system_time};
 use crate::store::records::{END, Position, SAGAS, decode, successor};
+use crate::wall_time::WallTime;
 use crate::wire::Refusal;
 
 const HEAD: u8 = 0;
@@ -60,8 +60,7 @@ pub(super) struct Head {
 /// One write of a saga.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Entry {
-    /// In milliseconds since the Unix epoch.
-    pub(super) time: u64,
+    pub(super) time: WallTime,
     /// Only the first entry has this.
     pub(super) start: Option<Start>,
     pub(super) records: Vec<SagaLogRecord<Bytes>>,
@@ -109,9 +108,8 @@ pub(super) struct Outcome {
     /// The name of each step that has ended with a signal or its timeout, and its index if it was
     /// the signal.
     pub(super) signals: Vec<(String, Option<usize>)>,
-    /// When the entries expire that [`Entry::has_request`] does not select, in milliseconds since
-    /// the Unix epoch.
-    pub(super) history_until: u64,
+    /// When the entries expire that [`Entry::has_request`] does not select.
+    pub(super) history_until: WallTime,
 }
 
 impl Entry {
@@ -283,10 +281,10 @@ pub(super) fn aborted(graph: &StepGraph, cause: AbortCause, error: Option<&Strin
 }
 
 /// Describes a `step` that waits `until` some time after its saga has started.
-pub(super) fn waiting_step(step: &str, started_at: u64, until: Duration) -> WaitingStep {
+pub(super) fn waiting_step(step: &str, started_at: WallTime, until: Duration) -> WaitingStep {
     WaitingStep {
         step: step.to_owned(),
-        until: system_time(started_at.saturating_add(millis(until))),
+        until: (started_at + until).into(),
     }
 }
 
@@ -297,7 +295,7 @@ pub(super) fn history(graph: &StepGraph, log: &[Entry]) -> Vec<HistoryEvent> {
     let mut events = Vec::new();
     for entry in log {
         events.extend(entry.records.iter().map(|record| HistoryEvent {
-            timestamp: system_time(entry.time),
+            timestamp: entry.time.into(),
             kind: match *record {
                 SagaLogRecord::StepStarted(step) => Kind::StepStarted(name(step)),
                 SagaLogRecord::StepCompleted(step, _) => Kind::StepCompleted(name(step)),

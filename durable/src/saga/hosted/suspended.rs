@@ -100,7 +100,7 @@ impl SagaPartition {
             self.running_place(saga.place)
         } else {
             // Without room in memory, a timer that is due has the same effect.
-            Place::Waiting(self.position(self.sagas.engine.wall_time().max(1)))
+            Place::Waiting(self.position(self.sagas.engine.wall_time()))
         };
 
         let records = Vec::from_iter(record);

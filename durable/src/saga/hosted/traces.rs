@@ -17,13 +17,14 @@ use super::partition::SagaPartition;
 use super::stored::Keys;
 use super::wire::{Action, Caller, Starter};
 use crate::handle::OwnedShard;
+use crate::losses::Losses;
 use crate::saga::idempotency_keys::after_use;
-use crate::schedule::millis;
 use crate::shard::commit::Commit;
 use crate::shard::queue::INBOX_SENDER;
 use crate::store::records::{
     Address, Destination, KeySeed, MessageId, Position, Queued, decode, encode,
 };
+use crate::wall_time::WallTime;
 use crate::wire::{Refusal, StartMessage};
 
 /// What remains of the last saga with some ID and input.
@@ -115,7 +116,7 @@ impl SagaPartition {
 
     /// Returns the starter of the saga `id` that a client starts at the wall time `now`. It holds
     /// the seed of the keys, and takes that to the steps on entities.
-    pub(super) fn client_starter(&self, id: &Arc<str>, now: u64) -> Box<Starter> {
+    pub(super) fn client_starter(&self, id: &Arc<str>, now: WallTime) -> Box<Starter> {
         let message = StartMessage {
             sender: Address {
                 destination: Destination::Sagas(Arc::clone(&self.sagas.name)),
@@ -123,7 +124,7 @@ impl SagaPartition {
             },
             id: MessageId::default(),
             seed: KeySeed {
-                earliest: self.sagas.engine.node.sharding.earliest_time(now),
+                earliest: Losses::of(&self.sagas.engine.node.sharding).earliest_time(now),
                 ..KeySeed::default()
             },
         };
@@ -134,14 +135,14 @@ impl SagaPartition {
     }
 
     /// Stores the trace of the finished `saga`, whose retention ends at the wall time `until`.
-    pub(super) fn leave_trace(&self, commit: &mut Commit, saga: &Active, until: u64) {
+    pub(super) fn leave_trace(&self, commit: &mut Commit, saga: &Active, until: WallTime) {
         let starter = saga.starter.as_deref();
         let Some(starter) = starter.filter(|starter| is_traced(Some(starter))) else {
             return;
         };
 
         let key = self.keys.trace(starter.message.seed.hash);
-        let due = until.saturating_add(millis(KeySeed::TRACE_LIFETIME));
+        let due = until + KeySeed::TRACE_LIFETIME;
         let trace = Trace {
             number: saga.number,
             expiry: self.shard.context().expiry_position(due),

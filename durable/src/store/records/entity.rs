@@ -4,6 +4,7 @@ use greenroom::codec::CodecError;
 use serde::{Deserialize, Serialize};
 
 use super::position::MessageId;
+use crate::wall_time::WallTime;
 
 /// How much of an entity's history is gone. It outlives the entity, so that numbers never repeat.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,14 +38,13 @@ pub(crate) struct StoredSnapshot<'a> {
 /// An encoded event, and then its time in eight bytes. In this order, the event is not copied.
 pub(crate) struct StoredEvent<'a> {
     pub(crate) event: &'a [u8],
-    /// In milliseconds since the Unix epoch.
-    pub(crate) time: u64,
+    pub(crate) time: WallTime,
 }
 
 impl<'a> StoredEvent<'a> {
-    pub(crate) fn encode(mut event: Vec<u8>, time: u64) -> Vec<u8> {
+    pub(crate) fn encode(mut event: Vec<u8>, time: WallTime) -> Vec<u8> {
         event.reserve_exact(size_of::<u64>());
-        event.extend_from_slice(&time.to_be_bytes());
+        event.extend_from_slice(&time.as_millis().to_be_bytes());
         event
     }
 
@@ -53,6 +53,7 @@ impl<'a> StoredEvent<'a> {
         let (event, time) = parts.ok_or_else(|| CodecError::new("a stored event is corrupt"))?;
 
         let time = u64::from_be_bytes(*time);
+        let time = WallTime::from_millis(time);
         Ok(Self { event, time })
     }
 }

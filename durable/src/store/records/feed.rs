@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::codec::{corrupt, last_number, successor};
 use super::{FEED, KEYS};
+use crate::wall_time::WallTime;
 
 /// Consecutive items of one entity in the feed. The events themselves are stored with the entity.
 ///
@@ -20,8 +21,7 @@ pub(crate) struct FeedEntry<'a> {
     pub(crate) events: u64,
     /// Whether the deletion of the entity follows the events, as one more item.
     pub(crate) is_deletion: bool,
-    /// In milliseconds since the Unix epoch.
-    pub(crate) time: u64,
+    pub(crate) time: WallTime,
     /// The encoded [`Provenance`](crate::store::provenance::Provenance) of the first
     /// item, or nothing.
     #[serde(with = "serde_bytes")]
@@ -30,7 +30,7 @@ pub(crate) struct FeedEntry<'a> {
 
 impl<'a> FeedEntry<'a> {
     /// Returns the entry for a new `revision` of an entity without events, even for its deletion.
-    pub(crate) const fn of_state(entity: &'a str, revision: u64, time: u64) -> Self {
+    pub(crate) const fn of_state(entity: &'a str, revision: u64, time: WallTime) -> Self {
         Self {
             entity,
             first: revision,

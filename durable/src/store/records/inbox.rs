@@ -9,23 +9,23 @@ use super::encode;
 use super::entity_keys::EntityKeys;
 use super::position::{MessageId, Position};
 use super::shard::ShardKey;
+use crate::wall_time::WallTime;
 
-/// What an entity has handled of one sender. Times are those of the sender's wall clock, in
-/// milliseconds since the Unix epoch.
+/// What an entity has handled of one sender. Times are those of the sender's wall clock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Inbox {
     /// The messages up to `last`, of which the latest was committed at `since`.
-    Messages { last: MessageId, since: u64 },
+    Messages { last: MessageId, since: WallTime },
     /// A step of the saga with this number, which started at `since`.
     Step {
         saga: u64,
-        since: u64,
+        since: WallTime,
         outcome: StepOutcome,
     },
 }
 
 impl Inbox {
-    pub(crate) const fn since(&self) -> u64 {
+    pub(crate) const fn since(&self) -> WallTime {
         match *self {
             Self::Messages { since, .. } | Self::Step { since, .. } => since,
         }
@@ -34,7 +34,7 @@ impl Inbox {
     /// Returns the key of the record that `sender` has for as long as it can repeat this.
     pub(crate) fn sender_record(&self, sender: &str) -> Vec<u8> {
         match *self {
-            Self::Messages { last, .. } => ShardKey::Queue(Position { due: 0, id: last }).encode(),
+            Self::Messages { last, .. } => ShardKey::Queue(Position::of_message(last)).encode(),
             Self::Step { saga, .. } => EntityKeys(sender).unfinished_saga(saga),
         }
     }

@@ -7,14 +7,15 @@ use serde::{Deserialize, Serialize};
 use super::codec::digest;
 use super::encode;
 use super::position::MessageId;
+use crate::wall_time::WallTime;
 
 /// Identifies a command, or something that it has started, by its cause. If a restore makes the
 /// cause happen again, the seed is the same.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeySeed {
     pub(crate) hash: [u64; 2],
-    /// The earliest wall time at which any cluster can have done the work, in milliseconds.
-    pub(crate) earliest: u64,
+    /// The earliest wall time at which any cluster can have done the work.
+    pub(crate) earliest: WallTime,
 }
 
 impl KeySeed {
@@ -23,23 +24,22 @@ impl KeySeed {
     pub(crate) const TRACE_LIFETIME: Duration = Duration::from_hours(400 * 24);
 
     /// Returns the seed of a cause that `identity` tells from all others.
-    pub(crate) fn new(identity: &impl Serialize, earliest: u64) -> Self {
+    pub(crate) fn new(identity: &impl Serialize, earliest: WallTime) -> Self {
         let hash = digest(&encode(identity));
         Self { hash, earliest }
     }
 
     /// Returns the seed of the task, message or timer `id` of an entity.
-    pub(crate) fn of_id(entity_type: &str, key: &str, id: MessageId, earliest: u64) -> Self {
+    pub(crate) fn of_id(entity_type: &str, key: &str, id: MessageId, earliest: WallTime) -> Self {
         Self::new(&("id", entity_type, key, id), earliest)
     }
 
-    /// Returns the seed of the tick that follows this one after `ticks` periods, which take `delay`
-    /// milliseconds.
-    pub(crate) const fn after_ticks(self, ticks: u64, delay: u64) -> Self {
+    /// Returns the seed of the tick that follows this one after `ticks` periods, which take `delay`.
+    pub(crate) fn after_ticks(self, ticks: u64, delay: Duration) -> Self {
         let [high, low] = self.hash;
         Self {
             hash: [high, low.wrapping_add(ticks)],
-            earliest: self.earliest.saturating_add(delay),
+            earliest: self.earliest + delay,
         }
     }
 

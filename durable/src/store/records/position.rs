@@ -1,8 +1,11 @@
 //! [`Position`]: the order of the messages, timers and tasks of a shard.
 
 use std::fmt;
+use std::num::NonZeroU64;
 
 use serde::{Deserialize, Serialize};
+
+use crate::wall_time::WallTime;
 
 /// The ID of a message or a timer. The IDs of one sender increase.
 #[derive(
@@ -26,13 +29,39 @@ impl fmt::Display for MessageId {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "[u64; 3]", into = "[u64; 3]")]
 pub(crate) struct Position {
-    /// In milliseconds since the Unix epoch. It is 0 for a message, so that no clock affects the
-    /// order of messages.
-    pub(crate) due: u64,
+    /// The milliseconds of a [`WallTime`]. A message has none, so that no clock affects the order
+    /// of messages.
+    due: Option<NonZeroU64>,
     pub(crate) id: MessageId,
 }
 
 impl Position {
+    pub(crate) const FIRST: Self = Self::of_message(MessageId {
+        generation: 0,
+        counter: 0,
+    });
+
+    /// The lowest position after those of the messages.
+    pub(crate) const FIRST_TIMER: Self = Self {
+        due: Some(NonZeroU64::MIN),
+        ..Self::FIRST
+    };
+
+    pub(crate) const fn of_message(id: MessageId) -> Self {
+        Self { due: None, id }
+    }
+
+    /// Returns the position of a timer, a task or an expiry.
+    pub(crate) fn due_at(due: WallTime, id: MessageId) -> Self {
+        let due = NonZeroU64::new(due.as_millis()).or(Some(NonZeroU64::MIN));
+        Self { due, id }
+    }
+
+    /// Returns when it is due, which a message has always been.
+    pub(crate) fn due(self) -> WallTime {
+        WallTime::from_millis(self.due.map_or(0, NonZeroU64::get))
+    }
+
     /// Returns the key that has this position after `prefix`.
     pub(crate) fn after(self, prefix: &[u8]) -> Vec<u8> {
         [prefix, self.to_bytes().as_flattened()].concat()
@@ -49,12 +78,9 @@ impl Position {
         Some((prefix, numbers.map(u64::from_be_bytes).into()))
     }
 
-    pub(crate) const fn first_at(due: u64) -> Self {
-        let id = MessageId {
-            generation: 0,
-            counter: 0,
-        };
-        Self { due, id }
+    /// Returns the lowest position that is not due before `due`.
+    pub(crate) fn first_at(due: WallTime) -> Self {
+        [due.as_millis(), 0, 0].into()
     }
 
     pub(crate) const fn successor(mut self) -> Self {
@@ -63,7 +89,7 @@ impl Position {
     }
 
     pub(crate) const fn is_timer(self) -> bool {
-        self.due > 0
+        self.due.is_some()
     }
 }
 
@@ -73,12 +99,14 @@ impl From<[u64; 3]> for Position {
             generation,
             counter,
         };
+        let due = NonZeroU64::new(due);
         Self { due, id }
     }
 }
 
 impl From<Position> for [u64; 3] {
     fn from(position: Position) -> Self {
-        [position.due, position.id.generation, position.id.counter]
+        let id = position.id;
+        [position.due().as_millis(), id.generation, id.counter]
     }
 }

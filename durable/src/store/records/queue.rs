@@ -15,6 +15,7 @@ use super::position::Position;
 use super::{END, STARTS, encode};
 use crate::schedule::Repeat;
 use crate::store::task_records::{Callback, StoredOutcome};
+use crate::wall_time::WallTime;
 
 /// An entry of the queue of a shard.
 #[derive(Serialize, Deserialize)]
@@ -23,7 +24,7 @@ pub(crate) enum Queued {
         sender: Arc<str>,
         to: Address,
         /// When the message was committed or the timer is due, in milliseconds since the epoch.
-        since: u64,
+        since: WallTime,
         body: Arc<Body>,
     },
     /// The records with these keys are deleted when it is due.
@@ -40,8 +41,8 @@ pub(crate) struct Trim {
     pub(crate) events: Range<u64>,
     /// The offset in the feed that all projections must reach first.
     pub(crate) offset: u64,
-    /// When the snapshot was taken or the entity deleted, in milliseconds since the Unix epoch.
-    pub(crate) time: u64,
+    /// When the snapshot was taken or the entity deleted.
+    pub(crate) time: WallTime,
     /// Whether `events` are those of a deleted entity, which do not wait for the retention.
     pub(crate) is_deletion: bool,
 }
@@ -186,7 +187,7 @@ impl StoredSignal {
 pub(crate) struct Timer {
     pub(crate) name: String,
     /// The time that the schedule names. The position is later if that had already passed.
-    pub(crate) scheduled: u64,
+    pub(crate) scheduled: WallTime,
     pub(crate) repeat: Option<Repeat>,
 }
 
@@ -195,7 +196,7 @@ pub(crate) struct StoredParked {
     pub(crate) sender: Arc<str>,
     pub(crate) to: Address,
     pub(crate) timer: Option<String>,
-    pub(crate) parked_at: u64,
+    pub(crate) parked_at: WallTime,
     pub(crate) attempts: u32,
     pub(crate) error: String,
 }
@@ -204,6 +205,6 @@ pub(crate) struct StoredParked {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct StoredRetry {
     pub(crate) attempts: u32,
-    /// The time of the next attempt, in milliseconds since the Unix epoch.
-    pub(crate) due: u64,
+    /// The time of the next attempt.
+    pub(crate) due: WallTime,
 }

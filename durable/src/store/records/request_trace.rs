@@ -7,6 +7,7 @@ use greenroom::codec::CodecError;
 use super::codec::last_number;
 use super::entity_keys::EntityKeys;
 use super::{END, REQUEST};
+use crate::wall_time::WallTime;
 
 /// The byte that a trace has in place of a request ID. No text starts with it.
 const TRACE: u8 = 0xfe;
@@ -30,18 +31,18 @@ impl TraceKeys {
     }
 
     /// Returns the key of the trace that expires at the wall time `expires_at`.
-    pub(crate) fn expiring_at(&self, expires_at: u64) -> Vec<u8> {
+    pub(crate) fn expiring_at(&self, expires_at: WallTime) -> Vec<u8> {
         // Inverted, so that a scan finds the latest first.
-        [&self.prefix[..], &(!expires_at).to_be_bytes()].concat()
+        [&self.prefix[..], &(!expires_at.as_millis()).to_be_bytes()].concat()
     }
 
     /// Returns the keys of the traces that have not expired at the wall time `now`.
-    pub(crate) fn valid_at(&self, now: u64) -> Range<Vec<u8>> {
+    pub(crate) fn valid_at(&self, now: WallTime) -> Range<Vec<u8>> {
         self.prefix.clone()..self.expiring_at(now)
     }
 
-    pub(crate) fn decode_expiry(key: &[u8]) -> Result<u64, CodecError> {
-        last_number(key).map(|inverted| !inverted)
+    pub(crate) fn decode_expiry(key: &[u8]) -> Result<WallTime, CodecError> {
+        last_number(key).map(|inverted| WallTime::from_millis(!inverted))
     }
 
     /// Returns the [prefix](Self::prefix) of a key of an entity, if that is a key of a trace.

@@ -13,6 +13,7 @@ use super::position::Position;
 use super::{END, ENTITIES, HEAD, PARKED, QUEUE, REPLIES, encode};
 use crate::store::TAIL;
 use crate::store::provenance::ImportedCursor;
+use crate::wall_time::WallTime;
 
 /// A key that is read when a shard is opened.
 pub(crate) enum ShardKey<'a> {
@@ -80,7 +81,7 @@ pub(crate) struct StoredHead {
     /// The generation of the last owner that has written. See [`MessageId`](super::MessageId).
     pub(crate) generation: u64,
     /// The latest [`Inbox::since`](super::Inbox::since) of the records that have been removed.
-    pub(crate) forgotten_until: Option<u64>,
+    pub(crate) forgotten_until: Option<WallTime>,
     /// 0 until the number of shards changes. See
     /// [`feed_id`](crate::store::provenance::feed_id).
     pub(crate) layout: u32,
@@ -168,7 +169,7 @@ pub(crate) enum TailEntry<'a> {
     },
     /// The record `key` is deleted at the wall time `due`, or somewhat later.
     Expiry {
-        due: u64,
+        due: WallTime,
         #[serde(with = "serde_bytes")]
         key: &'a [u8],
     },
