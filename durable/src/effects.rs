@@ -12,7 +12,7 @@ use crate::wire::{Refusal, Response};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Wakeup {
     /// Whoever waits until a shard admits requests, or until it is lost.
-    Admission,
+    Availability,
     Writer(usize),
     /// The loader, to claim shards.
     Claims(usize),

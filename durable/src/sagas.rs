@@ -82,24 +82,24 @@ pub(crate) trait SagaRecipient: Any + Send + Sync {
 /// Precedes the name of the sagas in the name of their entity type.
 pub(crate) const TYPE_PREFIX: &str = "greenroom.sagas.";
 
-/// The number of partitions. It is part of the stored format.
-pub(crate) const PARTITIONS: u8 = 16;
+/// The number of buckets. It is part of the stored format.
+pub(crate) const BUCKETS: u8 = 16;
 
-pub(crate) fn partition_of(id: &str) -> u8 {
-    shard_of(id, PARTITIONS.into()) as u8
+pub(crate) fn bucket_of(id: &str) -> u8 {
+    shard_of(id, BUCKETS.into()) as u8
 }
 
-/// Returns the key of the entity that stands for `partition`.
-pub(crate) const fn key_of(partition: u8) -> &'static str {
-    const KEYS: [&str; PARTITIONS as usize] = [
+/// Returns the key of the entity that stands for `bucket`.
+pub(crate) const fn key_of(bucket: u8) -> &'static str {
+    const KEYS: [&str; BUCKETS as usize] = [
         "0", "1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "12", "13", "14", "15",
     ];
-    KEYS[partition as usize]
+    KEYS[bucket as usize]
 }
 
 /// Returns the shard in which the saga `id` runs and is stored.
 pub(crate) fn shard_of_saga(id: &str, shard_count: u32) -> u32 {
-    shard_of(key_of(partition_of(id)), shard_count)
+    shard_of(key_of(bucket_of(id)), shard_count)
 }
 
 /// Checks the `id` of a saga, which is part of keys in the store.

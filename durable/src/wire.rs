@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::attempt::TaskError;
 use crate::store::Owner;
-use crate::store::records::{Address, Body, CallId, Inbox, KeySeed, MessageId, Position};
+use crate::store::records::{Address, Body, CallId, DedupRecord, KeySeed, MessageId, Position};
 use crate::store::task_records::StoredTask;
 use crate::wall_time::WallTime;
 
@@ -234,10 +234,10 @@ pub(crate) enum Identity {
 /// A step of one saga.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct StepId {
-    /// The entity type and the key that stand for the saga's partition.
+    /// The entity type and the key that stand for the saga's bucket.
     pub(crate) sender_type: Arc<str>,
     pub(crate) sender: Arc<str>,
-    /// The number of the saga, which is unique in its partition.
+    /// The number of the saga, which is unique in its bucket.
     pub(crate) saga: u64,
     pub(crate) started_at: WallTime,
     /// The index of the step in the saga's graph.
@@ -271,14 +271,14 @@ pub(crate) enum StepAction {
     Compensate,
 }
 
-/// The result of checking a record of an entity's inbox.
+/// The result of checking a dedup record.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Cleanup {
     /// The entry of the queue that has caused the check.
     pub(crate) position: Position,
     pub(crate) key: Bytes,
     /// The record, if its sender has finished with it.
-    pub(crate) obsolete: Option<Inbox>,
+    pub(crate) obsolete: Option<DedupRecord>,
 }
 
 /// Messages for one recipient. The short names keep it small on the wire.

@@ -82,7 +82,7 @@ async fn run_sagas(dir: &Path, url: &str, id: u8, saga: &str) -> [IdempotencyKey
     let shared = cluster.sagas("orders", definition("order")).await;
     let shared = shared.expect("start the sagas");
 
-    // Waits for all partitions. One that is missing from the dump would get a new executor name.
+    // Waits for all buckets. One that is missing from the dump would get a new executor name.
     shared.in_flight().await.expect("list the sagas");
     let outcome = shared.run(saga, 1).await;
     assert_eq!(outcome.expect("run the saga"), Ok(()));
@@ -124,7 +124,7 @@ async fn new_sagas_do_not_reuse_the_keys_of_those_that_a_restore_has_lost() {
             assert!(new.saga > lost.saga, "{new:?} after {lost:?}");
         }
 
-        // Only an orchestrator has epochs, and names its partitions before their first saga.
+        // Only an orchestrator has epochs, and names its buckets before their first saga.
         assert_eq!(new[0].executor, lost[0].executor);
         assert!(new[0].epoch > lost[0].epoch, "{new:?} after {lost:?}");
 

@@ -50,7 +50,7 @@ impl Engine {
         self.shards.values().any(Shard::can_expire)
     }
 
-    /// Returns the latest time among the records that have been removed from the shard's inboxes.
+    /// Returns the latest time among the dedup records that the shard has removed.
     pub(crate) fn forgotten_until(
         &self,
         ownership: Ownership,
@@ -58,7 +58,7 @@ impl Engine {
         Ok(self.shards.owned(ownership)?.feed().forgotten_until())
     }
 
-    /// Notes that a record of an inbox with the time `since` is about to be removed.
+    /// Notes that a dedup record with the time `since` is about to be removed.
     pub(crate) fn forget_until(
         &mut self,
         ownership: Ownership,

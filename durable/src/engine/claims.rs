@@ -36,7 +36,7 @@ impl Engine {
         self.remove_shards(is_lost, not_owned());
 
         // The engine does not know the leases, so it assumes that one has lapsed or been renewed.
-        self.effects.wake(Wakeup::Admission);
+        self.effects.wake(Wakeup::Availability);
         self.effects.wake(Wakeup::Projectors(partition));
 
         let assigned = (0..).zip(epochs);

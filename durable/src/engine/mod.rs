@@ -10,12 +10,12 @@
 //! Each file has the transitions of one concern. No transition has to know which worker does the
 //! work that it adds: the tables note that work has arrived, and `wakeups` asks them.
 
-mod admission;
 mod calls;
 mod claims;
 mod commits;
 mod delivery;
 mod invariants;
+mod limits;
 mod projection_control;
 mod projection_erasure;
 mod projections;
@@ -31,8 +31,8 @@ mod tests;
 
 use std::sync::Arc;
 
-pub(crate) use self::admission::BacklogLimit;
 pub(crate) use self::delivery::{Deliveries, DeliveryReport};
+pub(crate) use self::limits::BacklogLimit;
 pub(crate) use self::projections::undelivered;
 pub(crate) use self::reads::{FeedLookup, Lookup, PendingPage};
 pub(crate) use self::statistics::Counter;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use greenroom_protocols::internal::cluster_id_of;
 
 use super::Engine;
-use super::admission::BacklogLimit;
+use super::limits::BacklogLimit;
 use crate::cursor::progress::Cursor;
 use crate::cursor::rounds::{Part, Plan, PlanRequest, RoundConfig};
 use crate::cursor::states::keep_latest;

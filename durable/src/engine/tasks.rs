@@ -9,7 +9,7 @@ use crate::shard::commit::{Commit, Progress, TaskChange};
 use crate::shard::state::Ownership;
 use crate::store::records::Position;
 use crate::store::task_records::{StoredTask, TaskKey, TaskSummary};
-use crate::task::table::{Admission, Job, LaneRead};
+use crate::task::table::{Clearance, Job, LaneRead};
 use crate::wall_time::{Now, WallTime};
 use crate::wire::{Demand, Permit, Refusal};
 
@@ -180,12 +180,12 @@ impl Engine {
         ownership: Ownership,
         task: &TaskSummary,
     ) -> Option<Beginning> {
-        self.admit_task(ownership, task, |this| {
+        self.clear_task(ownership, task, |this| {
             let mut commit = Commit::default();
             commit.begin_attempt(task);
 
             let sequence = this.add_to_write(now, ownership, commit);
-            Beginning::AfterWrite(sequence.expect("only an owned shard admits an attempt"))
+            Beginning::AfterWrite(sequence.expect("only an owned shard clears an attempt"))
         })
     }
 
@@ -195,19 +195,19 @@ impl Engine {
         ownership: Ownership,
         task: &TaskSummary,
     ) -> Option<Beginning> {
-        self.admit_task(ownership, task, |_| Beginning::Postponed)
+        self.clear_task(ownership, task, |_| Beginning::Postponed)
     }
 
-    fn admit_task(
+    fn clear_task(
         &mut self,
         ownership: Ownership,
         task: &TaskSummary,
         begin: impl FnOnce(&mut Self) -> Beginning,
     ) -> Option<Beginning> {
-        match self.tasks.admit(ownership, task.position) {
-            Admission::Attempt => Some(begin(self)),
-            Admission::EndInherited => Some(Beginning::Inherited),
-            Admission::Denied => {
+        match self.tasks.clear(ownership, task.position) {
+            Clearance::Attempt => Some(begin(self)),
+            Clearance::EndInherited => Some(Beginning::Inherited),
+            Clearance::Denied => {
                 self.tasks.end_attempt(&task.kind, &task.key);
                 self.tasks.free_slot(&task.kind, &task.key);
                 None

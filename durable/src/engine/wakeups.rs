@@ -39,7 +39,7 @@ impl Engine {
         wake_if(self.dispatcher.take_needs_sender(), Wakeup::Sender);
         wake_if(self.tasks.take_needs_runner(), Wakeup::TaskRunner);
         wake_if(self.tasks.take_needs_permits(), Wakeup::Permits);
-        wake_if(shards.take_admission_change(), Wakeup::Admission);
+        wake_if(shards.take_availability_change(), Wakeup::Availability);
         effects
     }
 

@@ -20,7 +20,7 @@ impl SharedEngine {
     /// Waits until `shard` admits a request. Fails if it has no lease, or its store has failed.
     pub(crate) async fn enter(&self, shard: u32) -> Result<Ownership, Refusal> {
         loop {
-            let changed = self.woken(Wakeup::Admission);
+            let changed = self.woken(Wakeup::Availability);
             if let Some(ownership) = self.try_enter(shard)? {
                 return Ok(ownership);
             }
@@ -31,7 +31,7 @@ impl SharedEngine {
     /// Like [`enter`](Self::enter), but waits for as long as that would fail.
     pub(crate) async fn wait_for_shard(self: &Arc<Self>, shard: u32) -> OwnedShard {
         loop {
-            let changed = self.woken(Wakeup::Admission);
+            let changed = self.woken(Wakeup::Availability);
             if let Ok(Some(ownership)) = self.try_enter(shard) {
                 return OwnedShard::new(self, ownership);
             }
@@ -84,7 +84,7 @@ impl OwnedShard {
     /// Waits until one of these checks fails.
     pub(crate) async fn lost(&self) {
         loop {
-            let changed = self.engine.woken(Wakeup::Admission);
+            let changed = self.engine.woken(Wakeup::Availability);
             let expiry = self.engine.node.sharding.lease_expiry();
             if self.check_owned().is_err() || self.check_lease().is_err() {
                 return;

@@ -47,7 +47,7 @@ pub(crate) struct SharedEngine {
 /// One for each [`Wakeup`], except for the writers, which serve all types.
 #[derive(Default)]
 struct Signals {
-    admission: Notify,
+    availability: Notify,
     expiry: Notify,
     sender: Notify,
     task_runner: Notify,
@@ -187,7 +187,7 @@ impl SharedEngine {
             Wakeup::Writer(partition) => {
                 self.node.writer_queues[partition].push_back(Weak::clone(&self.this));
             }
-            Wakeup::Admission | Wakeup::Projectors(_) => self.signal(wakeup).notify_waiters(),
+            Wakeup::Availability | Wakeup::Projectors(_) => self.signal(wakeup).notify_waiters(),
             _ => self.signal(wakeup).notify_one(),
         }
     }
@@ -195,7 +195,7 @@ impl SharedEngine {
     fn signal(&self, wakeup: Wakeup) -> &Notify {
         let signals = &self.signals;
         match wakeup {
-            Wakeup::Admission => &signals.admission,
+            Wakeup::Availability => &signals.availability,
             Wakeup::Writer(partition) => &self.node.writer_queues[partition].added,
             Wakeup::Claims(partition) => &signals.partitions[partition].claims,
             Wakeup::Reads(partition) => &signals.partitions[partition].reads,

@@ -7,7 +7,7 @@ use greenroom::Failure;
 use greenroom_protocols_core::sharding::shard_of;
 
 use super::feeds::{Emit, Feeds};
-use crate::sagas::{PARTITIONS, key_of};
+use crate::sagas::{BUCKETS, key_of};
 use crate::shard::queue::projection_of;
 use crate::shard::tail::join_expiries;
 use crate::store::record_kind::RecordKind;
@@ -218,7 +218,7 @@ impl Resharder {
     fn shard_of_key(&self, key: &[u8]) -> Result<u32, Failure> {
         match RecordKind::of(key)? {
             RecordKind::Entity(entity) => self.shard_of_entity(entity),
-            RecordKind::Saga(partition @ ..PARTITIONS) => self.shard_of_entity(key_of(partition)),
+            RecordKind::Saga(bucket @ ..BUCKETS) => self.shard_of_entity(key_of(bucket)),
             _ => Err(format!("the key {key:?} belongs to no entity or saga").into()),
         }
     }

@@ -1,4 +1,4 @@
-//! [`Router`]: sends one request to an entity or to a partition of sagas, on whichever node.
+//! [`Router`]: sends one request to an entity or to a bucket of sagas, on whichever node.
 //!
 //! This folder owns the references to the sharded actors of each type, and to this node's sagas.
 

@@ -305,7 +305,7 @@ impl<I, O> SagaDefinition<I, O> {
     /// that saga. Once the saga should run, it is logged as an error and reported as stuck. The
     /// others continue, until over twice [`SagaConfig::max_running`] are stuck in this way.
     ///
-    /// The node that runs a saga's partition starts it with its own definition, whichever node has
+    /// The node that runs a saga's bucket starts it with its own definition, whichever node has
     /// submitted it. In a rolling deployment, the saga can then move to a node of the former
     /// release. So register changed steps here one release before they become the current ones.
     #[must_use]

@@ -28,7 +28,7 @@ use super::info::SagasInfo;
 use super::input::migrate_value;
 use super::status::{ActiveSaga, HistoryEvent, SagaState};
 use crate::runtime::EntityRuntime;
-use crate::sagas::{PARTITIONS, check_id, check_size, partition_of};
+use crate::sagas::{BUCKETS, bucket_of, check_id, check_size};
 
 /// The time after which a request is repeated, because it may have been lost.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -69,7 +69,7 @@ pub type AnySagas = Sagas<!, !>;
 
 struct Shared {
     client: SagaClient,
-    /// By database, because calls that wait for one would take the slots of the others.
+    /// By partition of the store, because calls that wait for one would take the slots of the others.
     admissions: Vec<Arc<Admission>>,
     /// How long a request is retried.
     timeout: Mutex<Duration>,
@@ -395,7 +395,7 @@ impl<I, O> Sagas<I, O> {
     }
 
     /// Returns all records that steps have [written](super::StepContext::persist_with_step) to
-    /// `keyspace`, with their indices. Each partition has its own records, so a step does not
+    /// `keyspace`, with their indices. Each bucket has its own records, so a step does not
     /// reliably replace the record of another saga, and an index can occur more than once.
     ///
     /// # Errors
@@ -406,8 +406,8 @@ impl<I, O> Sagas<I, O> {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn records(&self, keyspace: u8) -> Result<Vec<(u64, Vec<u8>)>, SagaError> {
-        let read = |partition| self.shared.records(partition, keyspace);
-        let mut records = try_join_all((0..PARTITIONS).map(read)).await?.concat();
+        let read = |bucket| self.shared.records(bucket, keyspace);
+        let mut records = try_join_all((0..BUCKETS).map(read)).await?.concat();
         records.sort_unstable();
         Ok(records)
     }
@@ -541,7 +541,7 @@ impl<I, O> SagasExt<I, O> for Sagas<I, O> {
         I: Serialize + DeserializeOwned + Send + Sync + 'static,
     {
         let client = SagaClient::new(runtime, name);
-        let admissions = (0..client.databases()).map(|_| Admission::new()).collect();
+        let admissions = (0..client.partitions()).map(|_| Admission::new()).collect();
         Self {
             shared: Arc::new(Shared {
                 client,
@@ -574,7 +574,7 @@ type IndexedRecord = (u64, Vec<u8>);
 
 impl Shared {
     fn admission(&self, id: &str) -> &Arc<Admission> {
-        &self.admissions[self.client.database_of(id)]
+        &self.admissions[self.client.partition_of(id)]
     }
 
     fn start(
@@ -625,11 +625,11 @@ impl Shared {
             };
 
             let run = async {
-                let partition = partition_of(id);
+                let bucket = bucket_of(id);
 
-                // One request suffices unless the saga is slow or its partition is unavailable.
+                // One request suffices unless the saga is slow or its bucket is unavailable.
                 let run = Action::Run(input.clone());
-                match self.client.ask(partition, id, run, ATTEMPT_TIMEOUT).await {
+                match self.client.ask(bucket, id, run, ATTEMPT_TIMEOUT).await {
                     Err(SagaError::Unavailable(_)) => {}
                     answer => return answer,
                 }
@@ -637,7 +637,7 @@ impl Shared {
                 // The request above counts as an attempt, because it may have started the saga.
                 let mut attempts = 1;
                 let start = Action::Start(input);
-                self.repeat(partition, id, start, &mut attempts).await?;
+                self.repeat(bucket, id, start, &mut attempts).await?;
                 self.wait(id, Action::Settled).await
             };
 
@@ -666,15 +666,13 @@ impl Shared {
 
         loop {
             let timeout = timeouts.next_delay();
-            let ask = self
-                .client
-                .ask(partition_of(id), id, action.clone(), timeout);
+            let ask = self.client.ask(bucket_of(id), id, action.clone(), timeout);
             match ask.await {
                 Err(error) if is_transient(&error) => retry.wait().await,
                 answer => return answer,
             }
 
-            // Distinguishes a slow saga from an unavailable partition.
+            // Distinguishes a slow saga from an unavailable bucket.
             self.call(id, Action::Status).await?;
         }
     }
@@ -689,7 +687,7 @@ impl Shared {
 
             let mut attempts = 0;
             let answer = self
-                .repeat(partition_of(id), id, action.clone(), &mut attempts)
+                .repeat(bucket_of(id), id, action.clone(), &mut attempts)
                 .await?;
 
             Ok(match (action, answer) {
@@ -708,14 +706,14 @@ impl Shared {
     fn call<'a>(&'a self, id: &'a str, action: Action) -> BoxFuture<'a, Result<Answer, SagaError>> {
         Box::pin(async move {
             check_id(id)?;
-            self.repeat(partition_of(id), id, action, &mut 0).await
+            self.repeat(bucket_of(id), id, action, &mut 0).await
         })
     }
 
-    /// Repeats `action` until the partition answers. `attempts` counts how often it has been sent.
+    /// Repeats `action` until the bucket answers. `attempts` counts how often it has been sent.
     async fn repeat(
         &self,
-        partition: u8,
+        bucket: u8,
         id: &str,
         action: Action,
         attempts: &mut u32,
@@ -723,9 +721,7 @@ impl Shared {
         let attempt = || {
             *attempts = attempts.saturating_add(1);
             let is_repeat = *attempts > 1;
-            let answer = self
-                .client
-                .ask(partition, id, action.clone(), ATTEMPT_TIMEOUT);
+            let answer = self.client.ask(bucket, id, action.clone(), ATTEMPT_TIMEOUT);
 
             answer.map(move |answer| match answer {
                 // The caller must not be told that an earlier attempt had no effect.
@@ -748,13 +744,11 @@ impl Shared {
     ) -> BoxFuture<'a, Result<Vec<ActiveSaga>, SagaError>> {
         Box::pin(async move {
             let action = &action;
-            let list = |partition| async move {
+            let list = |bucket| async move {
                 let mut sagas = Vec::<ActiveSaga>::new();
                 while sagas.len() < limit {
                     let after = sagas.last().map_or(after, |saga| &saga.id);
-                    let answer = self
-                        .repeat(partition, after, action.clone(), &mut 0)
-                        .await?;
+                    let answer = self.repeat(bucket, after, action.clone(), &mut 0).await?;
                     match answer {
                         Answer::Sagas(page) if !page.is_empty() => sagas.extend(page),
                         _ => break,
@@ -763,7 +757,7 @@ impl Shared {
                 Ok::<_, SagaError>(sagas)
             };
 
-            let mut sagas = try_join_all((0..PARTITIONS).map(list)).await?.concat();
+            let mut sagas = try_join_all((0..BUCKETS).map(list)).await?.concat();
             sagas.sort_unstable_by(|a, b| a.id.cmp(&b.id));
             sagas.truncate(limit);
             Ok(sagas)
@@ -772,7 +766,7 @@ impl Shared {
 
     fn records(
         &self,
-        partition: u8,
+        bucket: u8,
         keyspace: u8,
     ) -> BoxFuture<'_, Result<Vec<IndexedRecord>, SagaError>> {
         Box::pin(async move {
@@ -781,7 +775,7 @@ impl Shared {
 
             while let Some(first) = next.take() {
                 let read = Action::Records(keyspace, first);
-                if let Answer::Records(page) = self.repeat(partition, "", read, &mut 0).await? {
+                if let Answer::Records(page) = self.repeat(bucket, "", read, &mut 0).await? {
                     next = page.last().and_then(|(index, _)| index.checked_add(1));
                     records.extend(page.into_iter().map(|(index, value)| (index, value.into())));
                 }

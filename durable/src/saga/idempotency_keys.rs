@@ -27,7 +27,7 @@ pub(super) fn after_use(hash: [u64; 2], previous: u64) -> [u64; 2] {
     [high, low]
 }
 
-/// The source of the idempotency keys of one partition. It has a persistent name, an epoch that
+/// The source of the idempotency keys of one bucket. It has a persistent name, an epoch that
 /// rises with each restart, and the numbers of the runs that have not ended.
 #[derive(Debug)]
 pub(crate) struct Executor {

@@ -15,7 +15,7 @@ use super::input::AnyInput;
 /// Replaces the time of a wait that has not begun, which only the real definition knows.
 const ENDLESS_WAIT: Duration = Duration::from_hours(100 * 365 * 24);
 
-/// The steps of a definition, as each partition stores them.
+/// The steps of a definition, as each bucket stores them.
 #[derive(Serialize, Deserialize)]
 pub(super) struct StoredSteps {
     graph: StepGraph,

@@ -18,7 +18,7 @@ use crate::store::records::{
 use crate::store::task_records::Source;
 use crate::wall_time::WallTime;
 
-/// The shortest time between two checks of a record in an inbox, so that a short retention costs
+/// The shortest time between two checks of a dedup record, so that a short retention costs
 /// little.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -142,7 +142,7 @@ impl<'a> CommitContext<'a> {
         }
     }
 
-    /// Adds the next check of the record `key` in the inbox of `entity` to `commit`.
+    /// Adds the next check of the dedup record `key` of `entity` to `commit`.
     pub(crate) fn schedule_cleanup(self, commit: &mut Commit, entity: &Arc<str>, key: &[u8]) {
         let retention = self.settings.config.request_retention;
         let delay = retention.max(MIN_CHECK_INTERVAL);

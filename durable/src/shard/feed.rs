@@ -134,7 +134,7 @@ impl Feed {
         self.forgotten_until
     }
 
-    /// Notes that a record of an inbox with the time `since` is about to be removed.
+    /// Notes that a dedup record with the time `since` is about to be removed.
     pub(crate) fn forget(&mut self, since: WallTime) {
         if Some(since) > self.forgotten_until {
             self.forgotten_until = Some(since);

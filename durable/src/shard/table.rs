@@ -59,7 +59,7 @@ pub(crate) struct ShardTable {
     /// Whether something has been added that must expire later.
     needs_expiry: bool,
     /// Whether [`try_enter`](Self::try_enter) may have an answer for a request that has waited.
-    has_admission_changed: bool,
+    has_availability_changed: bool,
 }
 
 /// The work that waits for one partition of the store.
@@ -154,7 +154,7 @@ impl ShardTable {
             partitions: partitions.defaults(),
             sessions: Sessions::new(),
             needs_expiry: false,
-            has_admission_changed: false,
+            has_availability_changed: false,
         }
     }
 
@@ -220,7 +220,7 @@ impl ShardTable {
     pub(crate) fn fail_claim(&mut self, claim: Ownership, error: &str) {
         if let Ok(shard) = self.owned_mut(claim) {
             shard.error = Some(error.to_owned());
-            self.has_admission_changed = true;
+            self.has_availability_changed = true;
         }
     }
 
@@ -232,7 +232,7 @@ impl ShardTable {
         *claimed = shard;
 
         self.needs_expiry |= can_expire;
-        self.has_admission_changed = true;
+        self.has_availability_changed = true;
         Ok(())
     }
 
@@ -271,7 +271,7 @@ impl ShardTable {
         for shard in lost.into_values() {
             let partition = &mut self.partitions[shard.partition];
             partition.needs_claim = true;
-            self.has_admission_changed = true;
+            self.has_availability_changed = true;
 
             for batch in shard.batches {
                 partition.unwritten_size -= batch.size;
@@ -429,7 +429,7 @@ impl ShardTable {
         let batch = shard
             .batches
             .pop_front_if(|batch| batch.progress == WriteProgress::Durable)?;
-        self.has_admission_changed |= was_full;
+        self.has_availability_changed |= was_full;
 
         shard.acknowledged += 1;
         shard.error = None;
@@ -457,7 +457,7 @@ impl ShardTable {
         error: String,
     ) -> Vec<Waiter> {
         self.partitions[partition].outage = Some(error.clone());
-        self.has_admission_changed = true;
+        self.has_availability_changed = true;
 
         let Ok(shard) = self.owned_mut(Ownership::claimed(write.shard, write.owner)) else {
             return Vec::new();
@@ -479,7 +479,7 @@ impl ShardTable {
     /// Divides `size` bytes of unacknowledged writes among the partitions.
     pub(crate) fn limit_unwritten_size(&mut self, size: usize) {
         self.max_unwritten_size = size / self.partitions.len();
-        self.has_admission_changed = true;
+        self.has_availability_changed = true;
     }
 
     pub(crate) fn unwritten_size(&self) -> usize {
@@ -640,8 +640,8 @@ impl ShardTable {
         take(&mut self.needs_expiry)
     }
 
-    pub(crate) fn take_admission_change(&mut self) -> bool {
-        take(&mut self.has_admission_changed)
+    pub(crate) fn take_availability_change(&mut self) -> bool {
+        take(&mut self.has_availability_changed)
     }
 }
 

@@ -417,7 +417,7 @@ impl Run {
     }
 
     /// Checks that a shard admits commands unless it or its partition has too much to write.
-    fn check_admission(&mut self, number: u32) {
+    fn check_availability(&mut self, number: u32) {
         let model = &self.shards[number as usize];
         let sizes = self.shards.iter().map(ModelShard::unwritten_size);
         assert_eq!(self.table.unwritten_size(), sizes.sum::<usize>());
@@ -446,7 +446,7 @@ impl Run {
             _ => self.lose_and_reopen(shard),
         }
 
-        self.check_admission(shard);
+        self.check_availability(shard);
     }
 }
 
@@ -468,7 +468,7 @@ fn shard_table_matches_the_model() {
 
         assert!(run.shards.iter().all(|shard| shard.unwritten.is_empty()));
         for shard in 0..SHARDS {
-            run.check_admission(shard);
+            run.check_availability(shard);
         }
         coverage += run.coverage;
     });

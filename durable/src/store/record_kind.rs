@@ -15,7 +15,7 @@ pub(crate) enum RecordKind<'a> {
     FeedRow,
     /// It belongs to the entity with this key.
     Entity(&'a str),
-    /// It belongs to this partition of sagas.
+    /// It belongs to this bucket of sagas.
     Saga(u8),
     /// It belongs to a task, and its value begins with the key of that task's entity.
     Task,
@@ -36,7 +36,7 @@ impl<'a> RecordKind<'a> {
                 decode_text(key, entity).map(Self::Entity)
             }
             [FEED, ..] => Ok(Self::FeedRow),
-            [SAGAS, partition, ..] => Ok(Self::Saga(*partition)),
+            [SAGAS, bucket, ..] => Ok(Self::Saga(*bucket)),
             [TASKS | FAILING | ATTEMPTS, ..] => Ok(Self::Task),
             [STARTS, ..] => {
                 let (_, position) = Position::split_off(key).ok_or_else(|| corrupt(key))?;

@@ -59,13 +59,13 @@ pub(crate) struct AttemptJob {
     pub(crate) task: Arc<StoredTask>,
     pub(crate) stop: AbortRegistration,
     /// The sequence number of the write that has both the task and the beginning of its attempt.
-    /// Without one, the task is durable, and must still be [admitted](TaskTable::admit).
+    /// Without one, the task is durable, and must still be [cleared](TaskTable::clear).
     pub(crate) begun_in: Option<u64>,
 }
 
 /// What becomes of a task that has a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Admission {
+pub(crate) enum Clearance {
     Attempt,
     /// Its attempt is that of an earlier owner, and only the end is left to store.
     EndInherited,
@@ -560,7 +560,7 @@ impl TaskTable {
         }
     }
 
-    /// Admits an attempt of `task`, whose beginning the write `sequence` stores with the task.
+    /// Clears an attempt of `task`, whose beginning the write `sequence` stores with the task.
     pub(crate) fn begin_new(&mut self, ownership: Ownership, task: Arc<StoredTask>, sequence: u64) {
         let shard = self.shard(ownership);
         let shard = shard.expect("only a task of an open shard gets a slot");
@@ -632,28 +632,28 @@ impl TaskTable {
 
     /// Decides about the task at `position`, which has a slot. Unless that is denied, the caller
     /// must [finish](Self::finish) it.
-    pub(crate) fn admit(&mut self, ownership: Ownership, position: Position) -> Admission {
+    pub(crate) fn clear(&mut self, ownership: Ownership, position: Position) -> Clearance {
         let Some(shard) = self.shard(ownership) else {
-            return Admission::Denied;
+            return Clearance::Denied;
         };
         let Some(Taken::Assigned(attempt)) = shard.taken.get(&position) else {
-            return Admission::Denied;
+            return Clearance::Denied;
         };
         if !shard.is_active {
             shard.taken.remove(&position);
-            return Admission::Denied;
+            return Clearance::Denied;
         }
 
-        let admission = match shard.progress(position) {
-            Progress::NotStarted => Admission::Attempt,
-            Progress::MayHaveRun => Admission::EndInherited,
+        let clearance = match shard.progress(position) {
+            Progress::NotStarted => Clearance::Attempt,
+            Progress::MayHaveRun => Clearance::EndInherited,
         };
         shard.taken.insert(position, Taken::Begun(attempt.clone()));
         shard.unfinished += 1;
-        admission
+        clearance
     }
 
-    /// Notes that the end of an admitted attempt is stored.
+    /// Notes that the end of a cleared attempt is stored.
     pub(crate) fn finish(&mut self, ownership: Ownership) {
         if let Some(shard) = self.shard(ownership) {
             shard.unfinished -= 1;

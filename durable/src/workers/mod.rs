@@ -8,8 +8,8 @@
 //! Each worker that waits for the store runs once for each of its partitions, and shares no limit
 //! with the others. So a partition that fails or hangs holds up only its own shards.
 
+pub(crate) mod dedup;
 pub(crate) mod expiry;
-pub(crate) mod inbox;
 pub(crate) mod loader;
 pub(crate) mod permit_server;
 pub(crate) mod permits;

@@ -9,7 +9,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use greenroom_resilience::logging;
 use tokio::time::timeout;
 
-use super::inbox::clean_up;
+use super::dedup::clean_up;
 use super::waiting::{Woken, next_event};
 use crate::delivery::dispatcher::{DeliveryBatch, Settlement};
 use crate::effects::Wakeup;

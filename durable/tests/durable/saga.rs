@@ -187,7 +187,7 @@ where
     let (_, log) = start_log(system, "events", disk).await;
     let runtime = start_runtime(system, Arc::new(ReplicatedEntityStore::new(&log))).await;
     let sagas = Sagas::open(&runtime, "trips", definition).await?;
-    // Waits for the partitions.
+    // Waits for the buckets.
     sagas.in_flight().await?;
     Ok(sagas)
 }

@@ -112,7 +112,7 @@ pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
         .build()?;
 
     let trips = cluster.sagas("trips", trip).await?;
-    // This returns once all partitions have started.
+    // This returns once all buckets have started.
     trips.in_flight().await?;
 
     match trips.run("ann's trip", ()).await? {

@@ -90,7 +90,7 @@ async fn sagas_outlive_their_node_a_stale_owner_and_a_database_restart() {
 
     start_all(&orders[0], 0..40).await;
 
-    // With an equal weight, its random share of the shards can miss all partitions of the sagas.
+    // With an equal weight, its random share of the shards can miss all buckets of the sagas.
     let builder = deployment.builder("n4").postgres(&url).weight(1_000);
     let process = Process::new();
     let remote = services.clone();

@@ -26,11 +26,11 @@ impl Run {
     /// Returns the claim of `shard`, if it admits a request. Otherwise, a request waits.
     pub(super) fn enter(&mut self, shard: u32) -> Option<Ownership> {
         let epoch = self.epochs[shard as usize]?;
-        let admission = self.engine.try_enter(shard, epoch);
-        if admission.is_none() {
+        let entered = self.engine.try_enter(shard, epoch);
+        if entered.is_none() {
             self.entering.push((shard, epoch));
         }
-        admission?.ok()
+        entered?.ok()
     }
 
     pub(super) fn run_command(&mut self, shard: u32) {

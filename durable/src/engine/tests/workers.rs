@@ -28,7 +28,7 @@ use crate::wall_time::WallTime;
 use crate::wire::{Permit, Receipt, Refusal, Sequel};
 
 pub(super) const ALL: [Wakeup; 15] = [
-    Wakeup::Admission,
+    Wakeup::Availability,
     Wakeup::Writer(0),
     Wakeup::Writer(1),
     Wakeup::Claims(0),
@@ -127,7 +127,7 @@ impl Run {
 
     pub(super) fn poll(&mut self, worker: Wakeup) -> Polled {
         match worker {
-            Wakeup::Admission => self.poll_admission(),
+            Wakeup::Availability => self.poll_availability(),
             Wakeup::Writer(partition) => self.poll_writes(partition),
             Wakeup::Claims(partition) => self.poll_claims(partition),
             Wakeup::Reads(partition) => {
@@ -149,7 +149,7 @@ impl Run {
         }
     }
 
-    fn poll_admission(&mut self) -> Polled {
+    fn poll_availability(&mut self) -> Polled {
         let waiting = self.entering.len();
         self.entering
             .retain(|&(shard, epoch)| self.engine.try_enter(shard, epoch).is_none());

@@ -17,7 +17,7 @@ use greenroom::panic::catch_panic;
 
 use super::followers::Followers;
 use super::instance::AnyInstance;
-use crate::store::records::{Inbox, Marks, digest};
+use crate::store::records::{DedupRecord, Marks, digest};
 use crate::wire::Refusal;
 
 /// The memory of an activation with its scope, besides the state.
@@ -54,7 +54,7 @@ pub(crate) struct Activation {
 pub(super) struct KnownSender {
     pub(super) entity_type: Arc<str>,
     pub(super) key: Arc<str>,
-    pub(super) record: Inbox,
+    pub(super) record: DedupRecord,
 }
 
 /// What is known about the memory of an activation.

@@ -1,4 +1,4 @@
-//! How an [`EntityActor`] handles delivered messages and timers, and cleans up its inbox.
+//! How an [`EntityActor`] handles delivered messages and timers, and cleans up their records.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -13,9 +13,9 @@ use crate::entity::activation::KnownSender;
 use crate::entity::activation::handler::Origin;
 use crate::entity::definition::Output;
 use crate::shard::commit::Commit;
-use crate::store::records::{EntityKeys, Inbox, Timer, encode};
+use crate::store::records::{DedupRecord, EntityKeys, Timer, encode};
 use crate::wire::{Cleanup, Delivery, Message, Messages, Receipt, Refusal, not_owned};
-use crate::workers::inbox::{SenderId, finish_cleanup, is_obsolete, read_inbox};
+use crate::workers::dedup::{SenderId, finish_cleanup, is_obsolete, read_dedup};
 
 /// The time after which an entity returns the rest of a delivery, to serve its other requests.
 const DELIVERY_TIME_SLICE: Duration = Duration::from_millis(100);
@@ -43,7 +43,7 @@ impl EntityActor {
         let mut slice_end = None;
         for (Messages { sender, messages }, read) in channels.iter().zip(reads) {
             let sender_id = SenderId::new(sender_type, sender);
-            let mut inbox = read.await?;
+            let mut dedup = read.await?;
             let mut receipt = Receipt::default();
 
             for message in messages {
@@ -56,7 +56,8 @@ impl EntityActor {
 
                 let id = message.position.id;
                 let command = &message.body.payload;
-                let is_repeat = matches!(inbox, Some(Inbox::Messages { last, .. }) if id <= last);
+                let is_repeat =
+                    matches!(dedup, Some(DedupRecord::Messages { last, .. }) if id <= last);
                 if is_repeat {
                     self.host.log_repeated_message(&self.key, command);
                 } else {
@@ -66,7 +67,7 @@ impl EntityActor {
                     let handled = if message.position.is_timer() {
                         self.on_timer(message, limit).await
                     } else {
-                        self.on_message(sender_id, message, &mut inbox, limit).await
+                        self.on_message(sender_id, message, &mut dedup, limit).await
                     };
                     if let Err(refusal) = handled {
                         let refusal = self.host.registered.defer_stranded(command, refusal);
@@ -82,7 +83,7 @@ impl EntityActor {
             }
 
             if receipt.refusal.is_none() {
-                self.remember_sender(sender_type, sender, inbox);
+                self.remember_sender(sender_type, sender, dedup);
             }
             receipts.push(receipt);
         }
@@ -94,7 +95,7 @@ impl EntityActor {
     fn read_senders(
         &mut self,
         delivery: &Delivery,
-    ) -> Vec<impl Future<Output = Result<Option<Inbox>, Refusal>> + use<>> {
+    ) -> Vec<impl Future<Output = Result<Option<DedupRecord>, Refusal>> + use<>> {
         // It is gone until a channel has ended well, so no error can leave an outdated copy.
         let mut known = self.forget_sender();
 
@@ -111,13 +112,18 @@ impl EntityActor {
                 return ready(Ok(Some(known.record))).left_future();
             }
 
-            let key = EntityKeys(&self.key).inbox(sender_type, sender);
-            read_inbox(&self.shard, key).right_future()
+            let key = EntityKeys(&self.key).dedup(sender_type, sender);
+            read_dedup(&self.shard, key).right_future()
         };
         delivery.channels.iter().map(read).collect()
     }
 
-    fn remember_sender(&mut self, entity_type: &Arc<str>, key: &Arc<str>, record: Option<Inbox>) {
+    fn remember_sender(
+        &mut self,
+        entity_type: &Arc<str>,
+        key: &Arc<str>,
+        record: Option<DedupRecord>,
+    ) {
         if let Some((activation, record)) = self.activation.as_mut().zip(record) {
             activation.last_sender = Some(Box::new(KnownSender {
                 entity_type: Arc::clone(entity_type),
@@ -131,22 +137,22 @@ impl EntityActor {
         self.activation.as_mut()?.last_sender.take()
     }
 
-    /// Handles a message that `inbox`, the record of its sender, does not include.
+    /// Handles a message that `dedup`, the record of its sender, does not include.
     async fn on_message(
         &mut self,
         sender: SenderId<'_>,
         message: &Message,
-        inbox: &mut Option<Inbox>,
+        dedup: &mut Option<DedupRecord>,
         limit: Duration,
     ) -> Result<(), Refusal> {
         let last = message.position.id;
-        let since = match inbox {
+        let since = match dedup {
             Some(record) => record.since().max(message.since),
             None => message.since,
         };
-        let record = Inbox::Messages { last, since };
+        let record = DedupRecord::Messages { last, since };
 
-        let is_new = inbox.is_none();
+        let is_new = dedup.is_none();
         if is_new && is_obsolete(&self.shard, sender, &record).await? {
             self.host
                 .log_repeated_message(&self.key, &message.body.payload);
@@ -154,7 +160,7 @@ impl EntityActor {
         }
 
         let consume = |this: &Self, commit: &mut Commit| {
-            let key = EntityKeys(&this.key).inbox(sender.entity_type, sender.key);
+            let key = EntityKeys(&this.key).dedup(sender.entity_type, sender.key);
             if is_new {
                 this.shard
                     .context()
@@ -190,7 +196,7 @@ impl EntityActor {
             }
         }
 
-        *inbox = Some(record);
+        *dedup = Some(record);
         Ok(())
     }
 

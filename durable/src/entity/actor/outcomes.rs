@@ -15,7 +15,7 @@ use crate::shard::commit::Commit;
 use crate::store::records::{Address, Body, EntityKeys, Position, ShardKey, StepReply};
 use crate::store::task_records::{Source, StoredTask};
 use crate::wire::{AttemptEnd, Message, Refusal, Sequel, not_owned};
-use crate::workers::inbox::SenderId;
+use crate::workers::dedup::SenderId;
 
 impl EntityActor {
     /// Stores the end of an attempt, unless that has been done or the task was cancelled.

@@ -6,9 +6,9 @@ use crate::engine::Counter;
 use crate::entity::activation::handler::Origin;
 use crate::entity::definition::Output;
 use crate::shard::commit::Commit;
-use crate::store::records::{Address, EntityKeys, Inbox, KeySeed, StepOutcome, encode};
+use crate::store::records::{Address, DedupRecord, EntityKeys, KeySeed, StepOutcome, encode};
 use crate::wire::{Refusal, StepAction, StepId};
-use crate::workers::inbox::{SenderId, is_obsolete, read_inbox};
+use crate::workers::dedup::{SenderId, is_obsolete, read_dedup};
 
 /// The saga gets stuck with this error, instead of claiming that nothing remains of it.
 const CANNOT_UNDO: &str = "the entity was deleted after it had started the saga, so its step \
@@ -25,14 +25,14 @@ impl EntityActor {
         let entity_type = &*step.sender_type;
         let sender_key = &*step.sender;
         let key = EntityKeys(&self.key).step(entity_type, sender_key, step.saga, step.index);
-        let record = |outcome| Inbox::Step {
+        let record = |outcome| DedupRecord::Step {
             saga: step.saga,
             since: step.started_at,
             outcome,
         };
 
-        let mut stored = match read_inbox(&self.shard, key.clone()).await? {
-            Some(Inbox::Step { outcome, .. }) => Some(outcome),
+        let mut stored = match read_dedup(&self.shard, key.clone()).await? {
+            Some(DedupRecord::Step { outcome, .. }) => Some(outcome),
             _ => None,
         };
 
@@ -43,7 +43,7 @@ impl EntityActor {
             stored = Some(StepOutcome::Cancelled);
         }
 
-        let put = |this: &Self, commit: &mut Commit, record: &Inbox| {
+        let put = |this: &Self, commit: &mut Commit, record: &DedupRecord| {
             if is_new {
                 this.shard
                     .context()

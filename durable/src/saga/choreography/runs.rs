@@ -10,7 +10,7 @@ use super::entry::{Entry, EntryCommand};
 use crate::entity::context::EntityContext;
 use crate::entity::definition::{CommandTarget, DurableEntity, NoEvents, Output};
 use crate::saga::idempotency_keys::{Executor, join_closest_ranges};
-use crate::sagas::partition_of;
+use crate::sagas::bucket_of;
 
 /// The low bits of a number, which count within one cluster. The cluster ID is above them, so that
 /// a restored cluster does not reuse the keys of sagas that started after its backup.
@@ -77,7 +77,7 @@ impl Runs {
     }
 
     pub(super) fn key(choreography: &str, id: &str) -> String {
-        format!("{choreography}-{}", partition_of(id))
+        format!("{choreography}-{}", bucket_of(id))
     }
 }
 

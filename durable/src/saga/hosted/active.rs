@@ -99,7 +99,7 @@ struct RunningAttempt {
     abort: AbortHandle,
 }
 
-/// When the partition next calls the machine of a saga.
+/// When the bucket next calls the machine of a saga.
 #[derive(Clone, Copy)]
 pub(super) struct Wakeup {
     pub(super) at: Instant,
@@ -750,7 +750,7 @@ impl Active {
         waiting.collect()
     }
 
-    /// Describes the saga, whose partition has the name `executor` in idempotency keys.
+    /// Describes the saga, whose bucket has the name `executor` in idempotency keys.
     pub(super) fn status(&self, executor: &str) -> ActiveSaga {
         let bare = ActiveSaga {
             id: self.id.to_string(),

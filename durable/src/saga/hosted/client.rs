@@ -1,4 +1,4 @@
-//! [`SagaClient`]: sends single requests to the partitions, on whichever node they run.
+//! [`SagaClient`]: sends single requests to the buckets, on whichever node they run.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::saga::{SagaError, SagasInfo};
 use crate::sagas::{TYPE_PREFIX, key_of, max_value_size, shard_of_saga};
 use crate::wire::Refusal;
 
-/// The hint for a caller that a full partition has refused. Its sagas are probably in a backoff.
+/// The hint for a caller that a full bucket has refused. Its sagas are probably in a backoff.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
@@ -54,11 +54,11 @@ impl SagaClient {
     }
 
     /// Returns the number of parts of the store that can fail separately.
-    pub(crate) fn databases(&self) -> usize {
+    pub(crate) fn partitions(&self) -> usize {
         self.runtime.partitions().count()
     }
 
-    pub(crate) fn database_of(&self, id: &str) -> usize {
+    pub(crate) fn partition_of(&self, id: &str) -> usize {
         let runtime = &self.runtime;
         let shard = shard_of_saga(id, runtime.sharding().shard_count());
         runtime.partitions().of_shard(shard)
@@ -78,10 +78,10 @@ impl SagaClient {
         Some(self.runtime.registered(&self.entity_type)?.samples())
     }
 
-    /// Sends one request. Gives up as soon as the partition has another owner.
+    /// Sends one request. Gives up as soon as the bucket has another owner.
     pub(crate) async fn ask(
         &self,
-        partition: u8,
+        bucket: u8,
         id: &str,
         action: Action,
         timeout: Duration,
@@ -98,7 +98,7 @@ impl SagaClient {
         };
 
         let name = &*self.entity_type;
-        let key = key_of(partition);
+        let key = key_of(bucket);
         let refusal = match self.runtime.router().ask(name, key, timeout, order).await {
             Ok(Answer::Denied(denial)) => return Err(denial.into_error(id)),
             Ok(answer) => return Ok(answer),
@@ -113,12 +113,12 @@ impl SagaClient {
         let text = refusal.text();
         let is_past_deadline = Deadline::current().is_some_and(Deadline::is_expired);
         Err(SagaError::Unavailable(match refusal {
-            _ if is_past_deadline => format!(
-                "the caller's deadline passed before partition {partition} of {name:?} answered"
-            ),
-            Refusal::Failed(_) => format!("partition {partition} of {name:?} failed: {text}"),
+            _ if is_past_deadline => {
+                format!("the caller's deadline passed before bucket {bucket} of {name:?} answered")
+            }
+            Refusal::Failed(_) => format!("bucket {bucket} of {name:?} failed: {text}"),
             _ => format!(
-                "partition {partition} of {name:?} did not answer ({text}); check that the cluster \
+                "bucket {bucket} of {name:?} did not answer ({text}); check that the cluster \
                  has a quorum and that a node has started these sagas"
             ),
         }))

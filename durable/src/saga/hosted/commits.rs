@@ -1,4 +1,4 @@
-//! How a [`SagaPartition`] builds the commits of a saga: its log, its indexes and its outcome.
+//! How a [`SagaBucket`] builds the commits of a saga: its log, its indexes and its outcome.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::active::{Active, Records};
-use super::partition::SagaPartition;
+use super::bucket::SagaBucket;
 use super::stored::{Entry, Place, RUNNING, WAITING};
 use super::wire::Starter;
 use crate::attempt::TaskError;
@@ -34,7 +34,7 @@ pub(super) struct Unwritten {
     pub(super) ended_run: Option<u64>,
 }
 
-impl SagaPartition {
+impl SagaBucket {
     /// Returns the place of `saga` in its current run, or in a new one.
     pub(super) fn running_place(&self, place: Place) -> Place {
         match place {
@@ -115,7 +115,7 @@ impl SagaPartition {
             self.relocate(&mut commit, &saga.id, from, place);
         }
 
-        let mark = || EntityKeys(key_of(self.keys.partition)).unfinished_saga(saga.number);
+        let mark = || EntityKeys(key_of(self.keys.bucket)).unfinished_saga(saga.number);
         if place == Place::Finished {
             commit.delete(mark());
         } else if is_new {
@@ -173,7 +173,7 @@ impl SagaPartition {
     fn relocate(&mut self, commit: &mut Commit, id: &Arc<str>, from: Option<Place>, to: Place) {
         let keys = self.keys;
         let waiting_before = self.head.waiting;
-        let sender = || Arc::from(key_of(keys.partition));
+        let sender = || Arc::from(key_of(keys.bucket));
         let name = Arc::clone(&self.sagas.name);
         let address = Address {
             destination: Destination::Sagas(name),
@@ -284,7 +284,7 @@ impl SagaPartition {
             seed.earliest = saga.earliest_time();
         }
 
-        let sender = key_of(self.keys.partition).into();
+        let sender = key_of(self.keys.bucket).into();
         let to = message.sender.clone();
         self.shard
             .context()

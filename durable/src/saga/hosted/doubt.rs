@@ -1,4 +1,4 @@
-//! Which sagas a restore puts in doubt, and how a [`SagaPartition`] reports them.
+//! Which sagas a restore puts in doubt, and how a [`SagaBucket`] reports them.
 //!
 //! # Design
 //!
@@ -15,8 +15,8 @@ use greenroom_protocols_core::saga::{IdempotencyKey, SagaOutcome, SagaPlan, Step
 use greenroom_resilience::logging;
 
 use super::active::Active;
+use super::bucket::SagaBucket;
 use super::host::SagaHost;
-use super::partition::SagaPartition;
 use super::requests::Limit;
 use super::stored::Start;
 use crate::handle::OwnedShard;
@@ -88,7 +88,7 @@ impl Active {
     }
 }
 
-impl SagaPartition {
+impl SagaBucket {
     /// Counts `saga` as stuck for as long as its doubt holds it up.
     pub(super) fn report_doubt(&self, saga: &Active) {
         if !saga.was_in_doubt {

@@ -1,4 +1,4 @@
-//! [`SagaHost`]: the partitions of one name on one node, and the way of requests to their tasks.
+//! [`SagaHost`]: the buckets of one name on one node, and the way of requests to their tasks.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tracing::{Instrument, Span};
 
+use super::bucket::SagaBucket;
 use super::client::SagaClient;
-use super::partition::SagaPartition;
 use super::stored::Start;
 use super::wire::{Action, Order};
 use crate::config::DurableConfig;
@@ -27,13 +27,13 @@ use crate::handle::{OwnedShard, SharedEngine};
 use crate::runtime::EntityRuntime;
 use crate::runtime::registered::RegisteredType;
 use crate::saga::{AnyDefinition, SagaError, SagaInput, SagasInfo};
-use crate::sagas::{PARTITIONS, SagaRecipient, key_of, partition_of};
+use crate::sagas::{BUCKETS, SagaRecipient, bucket_of, key_of};
 use crate::shard::state::AwaitedWrite;
 use crate::store::records::{Body, Position, StoredSignal};
 use crate::wire::{Messages, Receipt, Refusal, not_owned};
 use crate::workers::waiting::RETRY_DELAYS;
 
-/// The most requests between the actor of a partition and its task. Further ones wait in the
+/// The most requests between the actor of a bucket and its task. Further ones wait in the
 /// mailbox.
 const QUEUE_LEN: usize = 256;
 
@@ -48,7 +48,7 @@ pub(in crate::saga) struct SagaHost {
     pub(super) engine: Arc<SharedEngine>,
     /// The definition that new sagas use, followed by its previous versions.
     pub(super) definitions: Vec<Arc<AnyDefinition>>,
-    pub(super) gauges: [Gauges; PARTITIONS as usize],
+    pub(super) gauges: [Gauges; BUCKETS as usize],
     pub(super) completed: AtomicU64,
     pub(super) compensated: AtomicU64,
     pub(super) throttled: AtomicU64,
@@ -66,7 +66,7 @@ pub(super) struct Resumable {
     pub(super) plan: Arc<SagaPlan>,
 }
 
-/// The state of one partition. All are zero while it does not run on this node.
+/// The state of one bucket. All are zero while it does not run on this node.
 #[derive(Default)]
 pub(super) struct Gauges {
     pub(super) running: AtomicUsize,
@@ -102,7 +102,7 @@ impl SagaHost {
                 .collect();
             let registered = RegisteredType::new(&engine, capabilities, None);
 
-            let channels = (0..PARTITIONS).map(|_| mpsc::channel(QUEUE_LEN));
+            let channels = (0..BUCKETS).map(|_| mpsc::channel(QUEUE_LEN));
             let (queues, receivers): (Vec<_>, Vec<_>) = channels.unzip();
             let sagas = Arc::new(Self {
                 name: name.into(),
@@ -119,32 +119,32 @@ impl SagaHost {
             });
 
             let hosted = Arc::clone(&sagas);
-            let actor = move |key: &str| PartitionActor {
+            let actor = move |key: &str| BucketActor {
                 sagas: Arc::clone(&hosted),
-                partition: (0..PARTITIONS).find(|partition| key_of(*partition) == key),
+                bucket: (0..BUCKETS).find(|bucket| key_of(*bucket) == key),
                 shard: None,
             };
             let entities = runtime.host(registered, actor).await?;
             runtime.router().add_sagas(name, Arc::<Self>::clone(&sagas));
 
-            for (partition, orders) in (0..).zip(receivers) {
-                let task = Arc::clone(&sagas).run_partition(partition, orders);
+            for (bucket, orders) in (0..).zip(receivers) {
+                let task = Arc::clone(&sagas).run_bucket(bucket, orders);
                 runtime.spawn_worker(&entities, task.boxed());
             }
             Ok(())
         })
     }
 
-    /// Runs `partition` whenever this node has the lease on its shard.
-    async fn run_partition(self: Arc<Self>, partition: u8, mut orders: mpsc::Receiver<Order>) -> ! {
-        let number = self.engine.node.sharding.shard_of(key_of(partition));
+    /// Runs `bucket` whenever this node has the lease on its shard.
+    async fn run_bucket(self: Arc<Self>, bucket: u8, mut orders: mpsc::Receiver<Order>) -> ! {
+        let number = self.engine.node.sharding.shard_of(key_of(bucket));
         let mut retry = Retry::new(RETRY_DELAYS, &self.engine.node.system);
 
         loop {
             let leased = self.engine.wait_for_shard(number);
             let shard = refuse_during(&mut orders, &not_owned(), leased).await;
 
-            match SagaPartition::open(&self, partition, shard).await {
+            match SagaBucket::open(&self, bucket, shard).await {
                 Ok(mut open) => {
                     retry.reset();
                     // It ends when the shard is lost, and its callers then ask the next owner.
@@ -152,15 +152,15 @@ impl SagaHost {
                 }
                 Err(refusal) => {
                     if let Refusal::Failed(error) = &refusal
-                        && let Some(suppressed) = self.engine.admit_warning("partition")
+                        && let Some(suppressed) = self.engine.admit_warning("bucket")
                     {
                         let sagas = &*self.name;
                         logging::error!(
                             sagas,
-                            partition,
+                            bucket,
                             error,
                             suppressed,
-                            "cannot open a partition of sagas; retrying"
+                            "cannot open a bucket of sagas; retrying"
                         );
                     }
 
@@ -278,10 +278,7 @@ impl SagaHost {
     ) -> Result<(), SagaError> {
         let StoredSignal { name, value } = signal.map_err(SagaError::Input)?;
         let signal = Action::Signal(name, value);
-        let ask = |action| {
-            self.client
-                .ask(partition_of(id), id, action, DELIVERY_TIMEOUT)
-        };
+        let ask = |action| self.client.ask(bucket_of(id), id, action, DELIVERY_TIMEOUT);
         match ask(signal.clone()).await {
             Err(SagaError::NotFound(_)) => {}
             answer => return answer.map(drop),
@@ -296,9 +293,7 @@ impl SagaHost {
 
     async fn wake(&self, id: &str, timer: Position) -> Result<(), SagaError> {
         let wake = Action::Wake(timer);
-        let woken = self
-            .client
-            .ask(partition_of(id), id, wake, DELIVERY_TIMEOUT);
+        let woken = self.client.ask(bucket_of(id), id, wake, DELIVERY_TIMEOUT);
         woken.await.map(drop)
     }
 
@@ -371,28 +366,28 @@ async fn refuse_during<T>(
     }
 }
 
-/// The sharded actor that passes requests to the task of its partition.
-struct PartitionActor {
+/// The sharded actor that passes requests to the task of its bucket.
+struct BucketActor {
     sagas: Arc<SagaHost>,
-    partition: Option<u8>,
+    bucket: Option<u8>,
     /// The claim under which it has passed on its last request.
     shard: Option<OwnedShard>,
 }
 
-impl Actor for PartitionActor {
+impl Actor for BucketActor {
     type Msg = Order;
 
     async fn handle(&mut self, order: Order, _: &mut Context<Self>) -> ActorResult {
-        let Some(partition) = self.partition else {
+        let Some(bucket) = self.bucket else {
             return Ok(());
         };
 
         let engine = &self.sagas.engine;
-        let shard = engine.node.sharding.shard_of(key_of(partition));
+        let shard = engine.node.sharding.shard_of(key_of(bucket));
         match engine.enter(shard).await {
             Ok(ownership) => {
                 self.shard = Some(OwnedShard::new(engine, ownership));
-                let queue = &self.sagas.queues[usize::from(partition)];
+                let queue = &self.sagas.queues[usize::from(bucket)];
                 drop(queue.send(order).await);
             }
             Err(refusal) => order.reply.send(Err(refusal)),

@@ -2,8 +2,8 @@
 //!
 //! # Design
 //!
-//! The sagas of one name are divided into 16 partitions, each of which is a task on the owner of
-//! its shard. A saga is not an entity of its own, because the sagas of a partition share the
+//! The sagas of one name are divided into 16 buckets, each of which is a task on the owner of
+//! its shard. A saga is not an entity of its own, because the sagas of a bucket share the
 //! numbering by which receivers prune their idempotency tables, and each numbering has an entry in
 //! each table.
 //!
@@ -11,11 +11,11 @@
 //! of it is its log and one timer in the queue of the shard.
 
 mod active;
+mod bucket;
 mod client;
 mod commits;
 mod doubt;
 mod host;
-mod partition;
 mod queries;
 mod requests;
 mod stored;

@@ -1,4 +1,4 @@
-//! The requests that a [`SagaPartition`] answers from the store, without waking a saga.
+//! The requests that a [`SagaBucket`] answers from the store, without waking a saga.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,8 +6,8 @@ use std::sync::Arc;
 use futures::future::try_join_all;
 
 use super::active::Active;
+use super::bucket::{Event, SagaBucket};
 use super::host::SagaHost;
-use super::partition::{Event, SagaPartition};
 use super::requests::bare_status;
 use super::stored::{Entry, Keys, PAGE_LEN, StoredSaga, WAITING, history};
 use super::wire::{Action, Answer, Caller};
@@ -23,7 +23,7 @@ const PAGE_SIZE: usize = 1 << 20;
 /// The most inputs that a list of waiting sagas has in memory at once.
 const INPUTS_PER_READ: usize = 64;
 
-impl SagaPartition {
+impl SagaBucket {
     /// Answers a request from the store, without regard to the sagas in memory.
     pub(super) fn query(&self, id: String, action: Action, reply: Caller) {
         let sagas = Arc::clone(&self.sagas);
@@ -101,7 +101,7 @@ async fn read_history(
     Ok(Answer::History(history(&stand_in.definition.graph, &log)))
 }
 
-/// The sagas of a partition that only wait.
+/// The sagas of a bucket that only wait.
 struct WaitingList<'a> {
     sagas: &'a SagaHost,
     stand_ins: &'a BTreeMap<u32, StandIn>,

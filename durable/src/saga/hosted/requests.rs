@@ -1,4 +1,4 @@
-//! How a [`SagaPartition`] loads sagas and answers requests.
+//! How a [`SagaBucket`] loads sagas and answers requests.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use greenroom_protocols_core::saga::{Input, Saga, SagaOutcome, SignalState};
 use tokio::time::Instant;
 
 use super::active::Active;
+use super::bucket::{Event, Loaded, MAX_SLEEP, PendingLoad, SagaBucket, Slot};
 use super::doubt::set_doubt;
-use super::partition::{Event, Loaded, MAX_SLEEP, PendingLoad, SagaPartition, Slot};
 use super::stored::{Entry, Outcome, PAGE_LEN, Place, Start, StoredSaga};
 use super::traces::{TracedStart, is_traced};
 use super::wire::{Action, Answer, Caller, Denial, SagaRequest, Starter};
 use crate::saga::{ActiveSaga, AnyDefinition, SagaInput, SagaState};
-use crate::sagas::{PARTITIONS, key_of};
+use crate::sagas::{BUCKETS, key_of};
 use crate::wire::{Refusal, Response};
 use crate::workers::waiting::RETRY_DELAYS;
 
@@ -36,7 +36,7 @@ pub(super) enum Limit {
     Existing,
 }
 
-impl SagaPartition {
+impl SagaBucket {
     pub(super) fn on_request(
         &mut self,
         request: SagaRequest,
@@ -192,10 +192,10 @@ impl SagaPartition {
         self.drive(saga)
     }
 
-    /// Returns this partition's share of `limit`.
+    /// Returns this bucket's share of `limit`.
     pub(super) fn share_of(&self, limit: Limit) -> usize {
         let max_running = self.sagas.definitions[0].config.max_running;
-        let share = max_running.div_ceil(PARTITIONS.into());
+        let share = max_running.div_ceil(BUCKETS.into());
 
         match limit {
             Limit::New => share,
@@ -223,7 +223,7 @@ impl SagaPartition {
         };
 
         let shard = self.shard.number();
-        let sender = key_of(self.keys.partition);
+        let sender = key_of(self.keys.bucket);
         self.sagas
             .engine
             .read(|engine| engine.has_backlog_room(shard, sender, &start.sender))

@@ -1,4 +1,4 @@
-//! The stored format of a partition. Each key starts with [`SAGAS`] and the partition's number.
+//! The stored format of a bucket. Each key starts with [`SAGAS`] and the bucket's number.
 //!
 //! | Rest of the key | Value |
 //! | --- | --- |
@@ -137,33 +137,29 @@ pub(super) struct StoredSaga {
     pub(super) failures: BTreeMap<usize, Failures>,
 }
 
-/// Builds the keys of one partition.
+/// Builds the keys of one bucket.
 #[derive(Clone, Copy)]
 pub(super) struct Keys {
-    pub(super) partition: u8,
+    pub(super) bucket: u8,
 }
 
 impl Keys {
     pub(super) fn head(self) -> Vec<u8> {
-        vec![SAGAS, self.partition, HEAD]
+        vec![SAGAS, self.bucket, HEAD]
     }
 
     pub(super) fn steps(self, fingerprint: u32) -> Vec<u8> {
-        [
-            &[SAGAS, self.partition, STEPS][..],
-            &fingerprint.to_be_bytes(),
-        ]
-        .concat()
+        [&[SAGAS, self.bucket, STEPS][..], &fingerprint.to_be_bytes()].concat()
     }
 
     /// Returns the key of the trace for a start hash, or for any cause that follows from it.
     pub(super) fn trace(self, [high, _]: [u64; 2]) -> Vec<u8> {
-        [&[SAGAS, self.partition, TRACES][..], &high.to_be_bytes()].concat()
+        [&[SAGAS, self.bucket, TRACES][..], &high.to_be_bytes()].concat()
     }
 
     /// Returns the key of the saga `id` in the index `RUNNING` or `WAITING`.
     pub(super) fn listing(self, index: u8, id: &str) -> Vec<u8> {
-        [&[SAGAS, self.partition, index], id.as_bytes()].concat()
+        [&[SAGAS, self.bucket, index], id.as_bytes()].concat()
     }
 
     pub(super) fn listed_after(self, index: u8, id: &str) -> Range<Vec<u8>> {
@@ -176,13 +172,7 @@ impl Keys {
     }
 
     fn saga(self, id: &str, suffix: &[u8]) -> Vec<u8> {
-        [
-            &[SAGAS, self.partition, SAGA],
-            id.as_bytes(),
-            &[END],
-            suffix,
-        ]
-        .concat()
+        [&[SAGAS, self.bucket, SAGA], id.as_bytes(), &[END], suffix].concat()
     }
 
     pub(super) fn outcome(self, id: &str) -> Vec<u8> {
@@ -205,7 +195,7 @@ impl Keys {
 
     pub(super) fn record(self, keyspace: u8, index: u64) -> Vec<u8> {
         [
-            &[SAGAS, self.partition, RECORDS, keyspace][..],
+            &[SAGAS, self.bucket, RECORDS, keyspace][..],
             &index.to_be_bytes(),
         ]
         .concat()

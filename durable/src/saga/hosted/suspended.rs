@@ -1,4 +1,4 @@
-//! How a [`SagaPartition`] serves a saga that this release cannot resume.
+//! How a [`SagaBucket`] serves a saga that this release cannot resume.
 //!
 //! # Design
 //!
@@ -15,7 +15,7 @@ use greenroom_protocols_core::saga::{
 use greenroom_resilience::logging;
 
 use super::active::Active;
-use super::partition::{PendingLoad, SagaPartition};
+use super::bucket::{PendingLoad, SagaBucket};
 use super::requests::{Limit, check_signal, deny_suspended};
 use super::stored::Place;
 use super::wire::{Action, Answer, Caller, Denial};
@@ -25,7 +25,7 @@ use crate::wire::Refusal;
 
 type Record = SagaLogRecord<Bytes>;
 
-impl SagaPartition {
+impl SagaBucket {
     pub(super) fn serve_suspended(
         &mut self,
         saga: &mut Active,

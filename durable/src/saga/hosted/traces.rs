@@ -13,7 +13,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::active::Active;
-use super::partition::SagaPartition;
+use super::bucket::SagaBucket;
 use super::stored::Keys;
 use super::wire::{Action, Caller, Starter};
 use crate::handle::OwnedShard;
@@ -92,7 +92,7 @@ pub(super) fn is_traced(starter: Option<&Starter>) -> bool {
     })
 }
 
-impl SagaPartition {
+impl SagaBucket {
     /// Returns the hash of a request, if it is a valid start that needs one.
     pub(super) fn hash_start(
         &self,

@@ -4,7 +4,7 @@ use super::stored::{Entry, Keys, RUNNING, Start, WAITING};
 use crate::client::stored_work::{StoredWork, Visitor};
 use crate::error::CommandError;
 use crate::runtime::EntityRuntime;
-use crate::sagas::{PARTITIONS, key_of};
+use crate::sagas::{BUCKETS, key_of};
 use crate::store::Scan;
 use crate::store::records::decode;
 
@@ -14,13 +14,13 @@ pub(crate) async fn visit_sagas(
     name: &str,
     visit: &mut Visitor<'_>,
 ) -> Result<(), CommandError> {
-    let scans = (0..PARTITIONS).map(|partition| {
-        let keys = Keys { partition };
-        let shard = runtime.sharding().shard_of(key_of(partition));
+    let scans = (0..BUCKETS).map(|bucket| {
+        let keys = Keys { bucket };
+        let shard = runtime.sharding().shard_of(key_of(bucket));
         let listings = keys.listing(RUNNING, "")..keys.listed_after(WAITING, "").end;
         Scan::latest(shard, listings)
     });
-    let first_entry = |key: &[u8]| Keys { partition: key[1] }.entry(&Keys::listed(key), 0);
+    let first_entry = |key: &[u8]| Keys { bucket: key[1] }.entry(&Keys::listed(key), 0);
 
     let mut visit_start = |start: Start| {
         visit(name, StoredWork::Saga(start.fingerprint))?;

@@ -1,4 +1,4 @@
-//! The requests to a partition, and its answers. All requests are idempotent.
+//! The requests to a bucket, and its answers. All requests are idempotent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::wire::{Message, Refusal, Response, StartMessage};
 /// The encoded result of a saga, which is empty if it could not be stored.
 pub(crate) type SagaResult = Result<Bytes, Aborted>;
 
-/// The message type of the actor of a partition. The short names keep it small on the wire.
+/// The message type of the actor of a bucket. The short names keep it small on the wire.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Order {
     #[serde(rename = "s")]

@@ -8,7 +8,7 @@ use greenroom_protocols::internal::{cluster_id_of, token_floor};
 use super::codec::{corrupt, decode_text, successor};
 use super::position::Position;
 use super::{
-    END, ENDED, ENTITIES, EVENT, INBOX, KEYS, MARKS, PART, REQUEST, SKIP, SNAPSHOT, TIMER,
+    DEDUP, END, ENDED, ENTITIES, EVENT, KEYS, MARKS, PART, REQUEST, SKIP, SNAPSHOT, TIMER,
     UNFINISHED,
 };
 
@@ -106,19 +106,19 @@ impl EntityKeys<'_> {
         self.key(EVENT, &number.to_be_bytes())
     }
 
-    pub(crate) fn inbox(self, sender_type: &str, sender: &str) -> Vec<u8> {
+    pub(crate) fn dedup(self, sender_type: &str, sender: &str) -> Vec<u8> {
         let suffix = [sender_type.as_bytes(), &[END], sender.as_bytes()];
-        self.key(INBOX, &suffix.concat())
+        self.key(DEDUP, &suffix.concat())
     }
 
     pub(crate) fn step(self, sender_type: &str, sender: &str, saga: u64, step: u32) -> Vec<u8> {
-        let inbox = self.inbox(sender_type, sender);
-        [&inbox[..], &[END], &saga.to_be_bytes(), &step.to_be_bytes()].concat()
+        let dedup = self.dedup(sender_type, sender);
+        [&dedup[..], &[END], &saga.to_be_bytes(), &step.to_be_bytes()].concat()
     }
 
-    /// Returns the sender's type and the sender in a key of the inbox.
+    /// Returns the sender's type and the sender in the key of a dedup record.
     pub(crate) fn decode_sender(self, key: &[u8]) -> Result<[&str; 2], CodecError> {
-        let suffix = key.strip_prefix(&self.key(INBOX, &[])[..]);
+        let suffix = key.strip_prefix(&self.key(DEDUP, &[])[..]);
         let mut texts = suffix.unwrap_or_default().split(|byte| *byte == END);
 
         let mut next = || decode_text(key, texts.next().ok_or_else(|| corrupt(key))?);
@@ -145,7 +145,7 @@ impl EntityKeys<'_> {
 
     /// Returns the keys of the timers, the marks, the jumps, the snapshot and the events.
     pub(crate) fn state(self) -> Range<Vec<u8>> {
-        self.key(TIMER, &[])..self.key(INBOX, &[])
+        self.key(TIMER, &[])..self.key(DEDUP, &[])
     }
 
     /// Decodes a key in the range of [`state`](Self::state).

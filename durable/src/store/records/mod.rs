@@ -15,12 +15,12 @@
 //! | `ENTITIES`, entity, `SNAPSHOT` | [`StoredSnapshot`] |
 //! | `ENTITIES`, entity, `SKIP` | the key of the first event after the snapshot |
 //! | `ENTITIES`, entity, `EVENT`, number from 1 | [`StoredEvent`] |
-//! | `ENTITIES`, entity, `INBOX`, sender's type, sender | [`Inbox::Messages`] |
-//! | `ENTITIES`, entity, `INBOX`, sender's type, sender, saga, step | [`Inbox::Step`] |
+//! | `ENTITIES`, entity, `DEDUP`, sender's type, sender | [`DedupRecord::Messages`] |
+//! | `ENTITIES`, entity, `DEDUP`, sender's type, sender, saga, step | [`DedupRecord::Step`] |
 //! | `ENTITIES`, entity, `REQUEST`, request ID | [`StoredRequest`] |
 //! | `ENTITIES`, entity, `REQUEST`, 0xfe, hash, expiry | the number of a [trace](TraceKeys) |
 //! | `ENTITIES`, entity, `PART`, revision, index | a part of a large snapshot |
-//! | `ENTITIES`, partition, `UNFINISHED`, saga | nothing; the saga has not finished |
+//! | `ENTITIES`, bucket, `UNFINISHED`, saga | nothing; the saga has not finished |
 //! | `ENTITIES`, the sender of the inbox, `TAKEN_ROWS`, ... | see `relay/batch_log.rs` |
 //! | `FEED`, offset after the last entry | the [`FeedEntry`]s of one tail |
 //! | `KEYS`, entity | nothing; the entity has a state |
@@ -34,10 +34,10 @@
 //! load an entity. `postgres/views.sql` decodes some of the records.
 
 mod codec;
+mod dedup;
 mod entity;
 mod entity_keys;
 mod feed;
-mod inbox;
 mod key_seed;
 mod position;
 mod projection;
@@ -48,10 +48,10 @@ mod shard;
 
 pub(super) use codec::{corrupt, decode_text};
 pub(crate) use codec::{decode, digest, encode_into, last_number, successor};
+pub(crate) use dedup::{DedupRecord, StepOutcome, StepReply};
 pub(crate) use entity::{Marks, StoredEvent, StoredRequest, StoredSnapshot};
 pub(crate) use entity_keys::{EntityKeys, StateKey, decode_listing, listed_after};
 pub(crate) use feed::{FeedEntry, decode_feed_row, feed_from, feed_row};
-pub(crate) use inbox::{Inbox, StepOutcome, StepReply};
 pub(crate) use key_seed::KeySeed;
 pub(crate) use position::{MessageId, Position};
 pub(crate) use projection::{ProjectedKeys, entities_after};
@@ -92,7 +92,7 @@ const MARKS: u8 = 1;
 const SNAPSHOT: u8 = 2;
 const SKIP: u8 = 3;
 pub(super) const EVENT: u8 = 4;
-const INBOX: u8 = 5;
+const DEDUP: u8 = 5;
 const REQUEST: u8 = 6;
 const PART: u8 = 7;
 const UNFINISHED: u8 = 8;

@@ -52,7 +52,7 @@ pub(crate) struct Trim {
 pub(crate) enum Destination {
     Entities(Arc<str>),
     Sagas(Arc<str>),
-    /// The cleanup of an entity's [inbox](crate::workers::inbox). The body is the key of
+    /// The cleanup of a [dedup record](crate::workers::dedup). The body is the key of
     /// the record.
     Cleanup,
     /// Sagas, for a [`StoredSignal`]. It has a channel of its own, so that one which is early does
@@ -93,7 +93,7 @@ impl fmt::Display for Address {
             Destination::Entities(name) => write!(f, "{name}/{}", self.key),
             Destination::Sagas(name) => write!(f, "saga {name}/{}", self.key),
             Destination::Signals(name) => write!(f, "the signals of saga {name}/{}", self.key),
-            Destination::Cleanup => write!(f, "the inbox of {}", self.key),
+            Destination::Cleanup => write!(f, "the dedup of {}", self.key),
         }
     }
 }

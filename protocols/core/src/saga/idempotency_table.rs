@@ -14,7 +14,7 @@ use super::idempotency_key::IdempotencyKey;
 ///
 /// The table therefore forgets the steps of a waiting saga. A later compensation still runs once,
 /// but must get the step's result from the saga, with `StepContext::output_of`. While very many
-/// sagas of a partition retry, the table keeps the entries of some that have finished in between.
+/// sagas of a bucket retry, the table keeps the entries of some that have finished in between.
 ///
 /// For the same reason, it does not recognize a saga that a restore has lost and that is started
 /// again. A receiver that is not restored with the cluster must store the text of each key instead.

@@ -310,7 +310,7 @@ async fn any_node_inspects_cancels_and_resumes_a_saga() {
         let state = admin.status(&id).await.unwrap();
         assert_eq!(state, Some(SagaState::Active(saga.clone())));
 
-        // The caller waits for longer than an unavailable partition is given.
+        // The caller waits for longer than an unavailable bucket is given.
         let repair = async {
             sleep(if order == 0 { 35 * SECOND } else { SECOND }).await;
             services.set_failing(&[]);
@@ -353,7 +353,7 @@ async fn older_release_suspends_the_sagas_that_it_cannot_resume() {
         &[r#""stuck":["*"]"#],
     );
 
-    // The other sagas of its partition run, and tell receivers that it is still open.
+    // The other sagas of its bucket run, and tell receivers that it is still open.
     start_all(&orders, 1..100).await;
     sleep(SECOND).await;
     assert_eq!(orders.in_flight().await.unwrap().len(), 1);
@@ -382,7 +382,7 @@ async fn writes_are_batched_and_other_sagas_do_not_evict_an_id() {
     let services = Services::default();
     let orders = services.orders(&node, 1).await;
 
-    // These IDs hash to the first partition.
+    // These IDs hash to the first bucket.
     let is_first = |order: &u64| RecordKey::new(&order.to_string(), 0, 0).journal >> 60 == 0;
     let numbers: Vec<_> = (0..).filter(is_first).take(1_200).collect();
     for chunk in numbers.chunks(200) {

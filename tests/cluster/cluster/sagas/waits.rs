@@ -331,7 +331,7 @@ fn saga_that_wakes_without_its_definition_is_suspended_until_that_returns() {
     let noted = Arc::clone(&calls);
     let is_old = Arc::clone(&is_rolled_back);
     let setup = async move |cluster: Cluster| {
-        // Each partition has room for one saga.
+        // Each bucket has room for one saga.
         let config = SagaConfig::default().max_running(1);
         let old = SagaDefinition::builder("order").config(config.clone());
         let is_old = *is_old.lock();

@@ -44,7 +44,7 @@ async fn run(tasks: usize, duration: Duration, storage: impl Storage) -> Result<
     let trips = cluster.sagas("trips", definition.build()?).await?;
     trips.set_admission(&AdmissionConfig::default().concurrency(tasks..=tasks))?;
 
-    // Waits for the partitions.
+    // Waits for the buckets.
     trips.in_flight().await?;
     let book = async |trips: Sagas<u64, u64>, task, iteration| {
         let result = trips

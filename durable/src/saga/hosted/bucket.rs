@@ -1,4 +1,4 @@
-//! [`SagaPartition`]: runs the sagas of one partition while this node has the lease on its shard.
+//! [`SagaBucket`]: runs the sagas of one bucket while this node has the lease on its shard.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map};
 use std::mem::{replace, take};
@@ -33,7 +33,7 @@ use crate::store::records::{decode, encode, successor};
 use crate::wire::{Refusal, StepId, not_owned};
 use crate::workers::waiting::{Woken, next_event};
 
-/// A partition that was restored from a backup, or has lost writes, must not repeat an epoch or the
+/// A bucket that was restored from a backup, or has lost writes, must not repeat an epoch or the
 /// number of a run. So both are at least the cluster's ID, followed by the wall clock in this many
 /// bits. Numbers then have room for 1,024 runs per millisecond.
 const CLOCK_BITS: u32 = 45;
@@ -101,13 +101,13 @@ impl PendingLoad {
     }
 }
 
-pub(super) struct SagaPartition {
+pub(super) struct SagaBucket {
     pub(super) sagas: Arc<SagaHost>,
     pub(super) keys: Keys,
     pub(super) shard: OwnedShard,
     pub(super) executor: Executor,
     pub(super) head: Head,
-    /// For each definition that the partition has had, by its fingerprint.
+    /// For each definition that the bucket has had, by its fingerprint.
     pub(super) stand_ins: Arc<BTreeMap<u32, StandIn>>,
     pub(super) slots: BTreeMap<Arc<str>, Slot>,
     /// The number of sagas that are listed as running.
@@ -124,15 +124,15 @@ pub(super) struct SagaPartition {
     pub(super) unwritten: VecDeque<Unwritten>,
 }
 
-impl SagaPartition {
+impl SagaBucket {
     /// Begins a new epoch, and starts to load the sagas that were running.
     pub(super) async fn open(
         sagas: &Arc<SagaHost>,
-        partition: u8,
+        bucket: u8,
         shard: OwnedShard,
     ) -> Result<Self, Refusal> {
         let engine = &sagas.engine;
-        let keys = Keys { partition };
+        let keys = Keys { bucket };
         shard.flush(AwaitedWrite::Last).await?;
 
         let head = shard.get(keys.head());
@@ -472,7 +472,7 @@ impl SagaPartition {
         let span = saga.span(&self.sagas, step, handler);
         let id = StepId {
             sender_type: Arc::clone(self.sagas.engine.name()),
-            sender: key_of(self.keys.partition).into(),
+            sender: key_of(self.keys.bucket).into(),
             saga: saga.number,
             started_at: saga.started_at,
             index: step as u32,
@@ -532,7 +532,7 @@ impl SagaPartition {
     }
 
     pub(super) fn gauges(&self) -> &Gauges {
-        &self.sagas.gauges[usize::from(self.keys.partition)]
+        &self.sagas.gauges[usize::from(self.keys.bucket)]
     }
 
     pub(super) fn update_gauges(&self) {
@@ -542,7 +542,7 @@ impl SagaPartition {
     }
 }
 
-impl Drop for SagaPartition {
+impl Drop for SagaBucket {
     fn drop(&mut self) {
         self.running = 0;
         self.head.waiting = 0;

@@ -25,10 +25,10 @@ use crate::handle::{NodeContext, OwnedShard, SharedEngine};
 use crate::router::Router;
 use crate::shard::commit::Commit;
 use crate::store::Scan;
-use crate::store::records::{EntityKeys, Inbox, ShardKey, decode};
+use crate::store::records::{DedupRecord, EntityKeys, ShardKey, decode};
 use crate::wire::{Cleanup, DEFAULT_TIMEOUT, Message, Messages, Receipt, Refusal, Request};
 
-/// An entity that sends messages, or the one that stands for a partition of sagas.
+/// An entity that sends messages, or the one that stands for a bucket of sagas.
 #[derive(Clone, Copy)]
 pub(crate) struct SenderId<'a> {
     pub(crate) entity_type: &'a str,
@@ -41,7 +41,7 @@ impl<'a> SenderId<'a> {
     }
 
     /// Returns whether it will never repeat what `record` stands for.
-    async fn has_finished(self, node: &NodeContext, record: &Inbox) -> Result<bool, Refusal> {
+    async fn has_finished(self, node: &NodeContext, record: &DedupRecord) -> Result<bool, Refusal> {
         let shard = node.sharding.shard_of(self.key);
         let scan = Scan::of_key(shard, record.sender_record(self.key));
         let read = node.read_all(self.entity_type, vec![scan], 1);
@@ -58,11 +58,11 @@ impl<'a> SenderId<'a> {
     }
 }
 
-/// Starts to read the record `key` of an inbox.
-pub(crate) fn read_inbox(
+/// Starts to read the dedup record `key`.
+pub(crate) fn read_dedup(
     shard: &OwnedShard,
     key: Vec<u8>,
-) -> impl Future<Output = Result<Option<Inbox>, Refusal>> + use<> {
+) -> impl Future<Output = Result<Option<DedupRecord>, Refusal>> + use<> {
     let value = shard.get(key);
     async move { Ok(value.await?.as_deref().map(decode).transpose()?) }
 }
@@ -72,7 +72,7 @@ pub(crate) fn read_inbox(
 pub(crate) async fn is_obsolete(
     shard: &OwnedShard,
     sender: SenderId<'_>,
-    record: &Inbox,
+    record: &DedupRecord,
 ) -> Result<bool, Refusal> {
     let forgotten_until = shard
         .engine
@@ -85,7 +85,7 @@ pub(crate) async fn is_obsolete(
     Box::pin(sender.has_finished(&shard.engine.node, record)).await
 }
 
-/// Carries out the checks of the inbox of `entity` that are due. Each channel has one.
+/// Carries out the checks of the dedup records of `entity` that are due. Each channel has one.
 pub(super) async fn clean_up(
     engine: &Arc<SharedEngine>,
     router: &Router,
@@ -106,7 +106,7 @@ pub(super) async fn clean_up(
         .collect()
 }
 
-/// Asks the sender's shard outside the actor, which a slow partition must not hold up.
+/// Asks the sender's shard outside the actor, which a slow bucket must not hold up.
 async fn check_record(
     engine: &Arc<SharedEngine>,
     router: &Router,
@@ -120,10 +120,10 @@ async fn check_record(
     }
 
     let shard = OwnedShard::current(engine, engine.node.sharding.shard_of(entity))?;
-    let record = read_inbox(&shard, key.to_vec()).await?;
+    let record = read_dedup(&shard, key.to_vec()).await?;
 
     let retention = engine.config().request_retention;
-    let is_old = |record: &Inbox| record.since() + retention <= engine.wall_time();
+    let is_old = |record: &DedupRecord| record.since() + retention <= engine.wall_time();
     let mut obsolete = record.filter(is_old);
     if let Some(record) = &obsolete {
         let [entity_type, sender] = EntityKeys(entity).decode_sender(key)?;
@@ -152,7 +152,7 @@ pub(crate) async fn finish_cleanup(
 ) -> Result<Commit, Refusal> {
     let mut commit = Commit::default();
     let entry = ShardKey::Queue(cleanup.position).encode();
-    let record = read_inbox(shard, cleanup.key.to_vec());
+    let record = read_dedup(shard, cleanup.key.to_vec());
 
     // A repeat must not schedule a second check.
     if shard.get(entry.clone()).await?.is_none() {

@@ -13,7 +13,7 @@ use crate::wall_time::WallTime;
 
 /// What an entity has handled of one sender. Times are those of the sender's wall clock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Inbox {
+pub(crate) enum DedupRecord {
     /// The messages up to `last`, of which the latest was committed at `since`.
     Messages { last: MessageId, since: WallTime },
     /// A step of the saga with this number, which started at `since`.
@@ -24,7 +24,7 @@ pub(crate) enum Inbox {
     },
 }
 
-impl Inbox {
+impl DedupRecord {
     pub(crate) const fn since(&self) -> WallTime {
         match *self {
             Self::Messages { since, .. } | Self::Step { since, .. } => since,

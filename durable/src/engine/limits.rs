@@ -1,4 +1,4 @@
-//! Admission: whether a request may begin, and whether its commit is within the limits.
+//! Whether a request may begin, and whether its commit is within the limits.
 
 use super::Engine;
 #[cfg(any(feature = "postgres", feature = "testkit"))]
@@ -30,7 +30,7 @@ impl BacklogLimit {
 
 impl Engine {
     /// Returns whether a request to `shard` can begin under the lease with `epoch`, or `None` if it
-    /// must wait for [`Wakeup::Admission`](crate::effects::Wakeup::Admission).
+    /// must wait for [`Wakeup::Availability`](crate::effects::Wakeup::Availability).
     pub(crate) fn try_enter(&self, shard: u32, epoch: u64) -> Option<Result<Ownership, Refusal>> {
         self.shards.try_enter(shard, epoch)
     }
