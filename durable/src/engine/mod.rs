@@ -64,7 +64,7 @@ pub(crate) struct Engine {
     counters: Counters,
     /// The latest due time of an outcome in the queue, up to which a simulation waits.
     latest_outcome: Option<WallTime>,
-    /// Those of the current transition.
+    /// The effects of the current transition.
     effects: Effects,
 }
 

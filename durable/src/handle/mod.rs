@@ -4,6 +4,7 @@
 //! shard, through which entities, sagas and workers read, commit and check their lease.
 
 mod direct_reads;
+mod invariant_checks;
 mod leases;
 mod node;
 mod owned_shard;
@@ -11,6 +12,7 @@ mod shared_engine;
 mod writer_queue;
 
 pub(crate) use direct_reads::MAX_SCANS;
+pub(crate) use invariant_checks::InvariantChecks;
 pub(crate) use node::NodeContext;
 pub(crate) use owned_shard::OwnedShard;
 pub(crate) use shared_engine::SharedEngine;

@@ -1,6 +1,5 @@
 //! [`SharedEngine`]: locks an [`Engine`], calls it, unlocks it, and performs the effects.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -11,6 +10,7 @@ use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::Instant;
 
+use super::invariant_checks::InvariantChecks;
 use super::node::NodeContext;
 use crate::attempt::TaskKind;
 use crate::config::DurableConfig;
@@ -26,21 +26,16 @@ use crate::wall_time::{Now, WallTime};
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The [size](Engine::size) up to which a simulation checks each transition. Beyond it, the checks
-/// become rarer in proportion, so that a large backlog does not take quadratic time.
-const ALWAYS_CHECKED_SIZE: usize = 256;
-
 /// The engine of one type, for the tasks and actors that share it.
 pub(crate) struct SharedEngine {
     engine: Mutex<Engine>,
     pub(crate) node: Arc<NodeContext>,
     pub(crate) settings: Arc<Settings>,
-    pub(super) ids: Arc<MessageIds>,
+    pub(crate) ids: Arc<MessageIds>,
     signals: Signals,
     warnings: Mutex<WarningLimiter<&'static str>>,
     started_at: Instant,
-    /// Counted only while the invariants are checked.
-    transitions: AtomicUsize,
+    checks: InvariantChecks,
     this: Weak<Self>,
 }
 
@@ -85,7 +80,7 @@ impl SharedEngine {
             },
             warnings: Mutex::new(WarningLimiter::new(WARNING_INTERVAL)),
             started_at: Instant::now(),
-            transitions: AtomicUsize::new(0),
+            checks: InvariantChecks::default(),
             this: Weak::clone(this),
         })
     }
@@ -156,14 +151,12 @@ impl SharedEngine {
     /// Ends a transition. It is not generic, so that it is compiled once.
     fn finish(&self, mut engine: MutexGuard<'_, Engine>) {
         let effects = engine.take_effects();
-        let observer = self.node.on_violation.get();
-        let violation = observer.and_then(|_| self.find_violation(&engine));
+        let violation = self
+            .checks
+            .run(&self.node, || engine.size(), || engine.check_invariants());
         drop(engine);
 
-        if let Some((observer, Violation(invariant))) = observer.zip(violation) {
-            let name = self.name();
-            observer(format!("{name:?} breaks the invariant that {invariant}"));
-        }
+        self.report_violation(violation);
         for wakeup in effects.wakeups {
             self.wake(wakeup);
         }
@@ -172,14 +165,13 @@ impl SharedEngine {
         }
     }
 
-    fn find_violation(&self, engine: &Engine) -> Option<Violation> {
-        let transitions = self.transitions.fetch_add(1, Ordering::Relaxed);
-        let interval = engine.size().div_ceil(ALWAYS_CHECKED_SIZE).max(1);
-        if !transitions.is_multiple_of(interval) {
-            return None;
+    pub(crate) fn report_violation(&self, violation: Option<Violation>) {
+        if let Some(Violation(invariant)) = violation
+            && let Some(observer) = self.node.on_violation.get()
+        {
+            let name = self.name();
+            observer(format!("{name:?} breaks the invariant that {invariant}"));
         }
-
-        engine.check_invariants().err()
     }
 
     fn wake(&self, wakeup: Wakeup) {

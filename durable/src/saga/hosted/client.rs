@@ -71,7 +71,7 @@ impl SagaClient {
     pub(crate) fn local_info(&self) -> Option<SagasInfo> {
         let sagas = self.runtime.router().sagas(&self.name)?;
         let sagas: &dyn Any = &*sagas;
-        sagas.downcast_ref::<SagaHost>().map(SagaHost::info)
+        Some(sagas.downcast_ref::<SagaHost>()?.statistics.info())
     }
 
     pub(crate) fn local_samples(&self) -> Option<Vec<Sample>> {

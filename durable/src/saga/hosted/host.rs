@@ -1,9 +1,7 @@
 //! [`SagaHost`]: the buckets of one name on one node, and the way of requests to their tasks.
 
-use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,21 +10,21 @@ use futures::future::{BoxFuture, Either, select};
 use greenroom::codec::CodecError;
 use greenroom::{Actor, ActorResult, Context, Failure, SpawnError, StopReason};
 use greenroom_protocols::host::Retry;
-use greenroom_protocols_core::saga::SagaPlan;
 use greenroom_resilience::logging;
-use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tracing::{Instrument, Span};
 
-use super::bucket::SagaBucket;
 use super::client::SagaClient;
-use super::stored::Start;
+use super::reports::{Reporter, Statistics};
+use super::store::BucketStore;
+use super::stored::Keys;
 use super::wire::{Action, Order};
+use super::worker::BucketWorker;
 use crate::config::DurableConfig;
 use crate::handle::{OwnedShard, SharedEngine};
 use crate::runtime::EntityRuntime;
 use crate::runtime::registered::RegisteredType;
-use crate::saga::{AnyDefinition, SagaError, SagaInput, SagasInfo};
+use crate::saga::{AnyDefinition, SagaError};
 use crate::sagas::{BUCKETS, SagaRecipient, bucket_of, key_of};
 use crate::shard::state::AwaitedWrite;
 use crate::store::records::{Body, Position, StoredSignal};
@@ -44,34 +42,15 @@ type StartFuture = BoxFuture<'static, Result<(), SagaError>>;
 type StartFn = dyn Fn(String, Action) -> StartFuture + Send + Sync;
 
 pub(in crate::saga) struct SagaHost {
-    pub(super) name: Arc<str>,
-    pub(super) engine: Arc<SharedEngine>,
+    name: Arc<str>,
+    engine: Arc<SharedEngine>,
     /// The definition that new sagas use, followed by its previous versions.
-    pub(super) definitions: Vec<Arc<AnyDefinition>>,
-    pub(super) gauges: [Gauges; BUCKETS as usize],
-    pub(super) completed: AtomicU64,
-    pub(super) compensated: AtomicU64,
-    pub(super) throttled: AtomicU64,
-    pub(super) failed_attempts: AtomicU64,
+    definitions: Vec<Arc<AnyDefinition>>,
+    pub(super) statistics: Arc<Statistics>,
     client: SagaClient,
     /// Starts a saga for an entity.
     start: Box<StartFn>,
     queues: Vec<mpsc::Sender<Order>>,
-}
-
-/// What a stored saga runs with.
-pub(super) struct Resumable {
-    pub(super) definition: Arc<AnyDefinition>,
-    pub(super) input: SagaInput,
-    pub(super) plan: Arc<SagaPlan>,
-}
-
-/// The state of one bucket. All are zero while it does not run on this node.
-#[derive(Default)]
-pub(super) struct Gauges {
-    pub(super) running: AtomicUsize,
-    pub(super) waiting: AtomicU64,
-    pub(super) stuck: Mutex<BTreeSet<Arc<str>>>,
 }
 
 impl SagaHost {
@@ -108,11 +87,7 @@ impl SagaHost {
                 name: name.into(),
                 engine,
                 definitions,
-                gauges: Default::default(),
-                completed: AtomicU64::new(0),
-                compensated: AtomicU64::new(0),
-                throttled: AtomicU64::new(0),
-                failed_attempts: AtomicU64::new(0),
+                statistics: Arc::default(),
                 client,
                 start,
                 queues,
@@ -144,11 +119,22 @@ impl SagaHost {
             let leased = self.engine.wait_for_shard(number);
             let shard = refuse_during(&mut orders, &not_owned(), leased).await;
 
-            match SagaBucket::open(&self, bucket, shard).await {
-                Ok(mut open) => {
+            match BucketStore::open(&self.name, &self.definitions, Keys { bucket }, shard).await {
+                Ok((store, machine)) => {
                     retry.reset();
+                    let reporter = Reporter {
+                        name: Arc::clone(&self.name),
+                        bucket,
+                        engine: Arc::clone(&self.engine),
+                        statistics: Arc::clone(&self.statistics),
+                    };
+
                     // It ends when the shard is lost, and its callers then ask the next owner.
-                    drop(open.run(&mut orders).await);
+                    drop(
+                        BucketWorker::new(machine, store, reporter)
+                            .run(&mut orders)
+                            .await,
+                    );
                 }
                 Err(refusal) => {
                     if let Refusal::Failed(error) = &refusal
@@ -168,35 +154,6 @@ impl SagaHost {
                 }
             }
         }
-    }
-
-    /// Returns the registered definition that has the step graph with `fingerprint`.
-    pub(super) fn definition(&self, fingerprint: u32) -> Option<&Arc<AnyDefinition>> {
-        let mut definitions = self.definitions.iter();
-        definitions.find(|definition| definition.fingerprint == fingerprint)
-    }
-
-    /// Prepares the saga `id` with its definition, or else with `fallback`. The error is the reason
-    /// why it is suspended.
-    pub(super) fn prepare(
-        &self,
-        id: &str,
-        start: &Start,
-        fallback: Option<&Arc<AnyDefinition>>,
-    ) -> Result<Resumable, String> {
-        let definition = self.definition(start.fingerprint).or(fallback).cloned();
-        let definition = definition.ok_or("it was started with steps that this release lacks")?;
-
-        let input = self.definitions[0].decode_input(id, &start.input);
-        let input = input.map_err(|error| error.to_string())?;
-
-        let plan = definition.plan_for(&input);
-        let plan = plan.map_err(|error| error.to_string())?;
-        Ok(Resumable {
-            definition,
-            input,
-            plan,
-        })
     }
 
     async fn deliver_in_order(
@@ -295,26 +252,6 @@ impl SagaHost {
         let wake = Action::Wake(timer);
         let woken = self.client.ask(bucket_of(id), id, wake, DELIVERY_TIMEOUT);
         woken.await.map(drop)
-    }
-
-    pub(super) fn info(&self) -> SagasInfo {
-        let mut info = SagasInfo {
-            completed: self.completed.load(Ordering::Relaxed),
-            compensated: self.compensated.load(Ordering::Relaxed),
-            throttled: self.throttled.load(Ordering::Relaxed),
-            failed_attempts: self.failed_attempts.load(Ordering::Relaxed),
-            ..SagasInfo::default()
-        };
-
-        for gauges in &self.gauges {
-            info.in_flight += gauges.running.load(Ordering::Relaxed);
-            info.waiting += gauges.waiting.load(Ordering::Relaxed);
-            let stuck = gauges.stuck.lock();
-            info.stuck.extend(stuck.iter().map(ToString::to_string));
-        }
-
-        info.stuck.sort_unstable();
-        info
     }
 }
 

@@ -12,17 +12,19 @@
 
 mod active;
 mod bucket;
+mod catalog;
 mod client;
-mod commits;
-mod doubt;
+mod events;
+mod handlers;
 mod host;
 mod queries;
-mod requests;
+mod reports;
+mod store;
 mod stored;
-mod suspended;
 mod traces;
 mod unfinished;
 mod wire;
+mod worker;
 
 #[cfg(test)]
 mod golden_tests;

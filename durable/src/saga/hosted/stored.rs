@@ -46,6 +46,15 @@ const FAILURES: u8 = 2;
 /// The most records in one read.
 pub(super) const PAGE_LEN: usize = 256;
 
+/// The numbers of runs that one write of the head reserves.
+const RESERVED_RUNS: u64 = 1 << 10;
+
+/// A bucket that was restored from a backup, or has lost writes, must not repeat an epoch or the
+/// number of a run. So both are at least the cluster's ID, followed by the wall clock in this many
+/// bits. Numbers then have room for 1,024 runs per millisecond.
+const CLOCK_BITS: u32 = 45;
+const RUN_BITS: u32 = 10;
+
 #[derive(Serialize, Deserialize)]
 pub(super) struct Head {
     /// The name in the idempotency keys.
@@ -55,6 +64,37 @@ pub(super) struct Head {
     pub(super) reserved: u64,
     /// The number of sagas in `WAITING`.
     pub(super) waiting: u64,
+}
+
+impl Head {
+    pub(super) const fn new(executor: String) -> Self {
+        Self {
+            executor,
+            epoch: 0,
+            reserved: 0,
+            waiting: 0,
+        }
+    }
+
+    /// Changes the head for a new owner, and returns the number of its first run.
+    pub(super) fn begin_epoch(&mut self, cluster_id: u8, now: WallTime) -> u64 {
+        let clock = now.as_millis().min((1 << CLOCK_BITS) - 1);
+        let floor = u64::from(cluster_id) << CLOCK_BITS | clock;
+        let next_run = self.reserved.max(floor << RUN_BITS);
+
+        self.epoch = floor.max(self.epoch + 1);
+        self.reserved = next_run + RESERVED_RUNS;
+        next_run
+    }
+
+    /// Reserves the number `run`, and returns whether that has changed the head.
+    pub(super) const fn reserve(&mut self, run: u64) -> bool {
+        let is_new = run >= self.reserved;
+        if is_new {
+            self.reserved = run + RESERVED_RUNS;
+        }
+        is_new
+    }
 }
 
 /// One write of a saga.
@@ -216,12 +256,24 @@ impl Keys {
 
     /// Reads the saga `id`, without the writes that are not acknowledged yet.
     pub(super) async fn load(self, shard: &OwnedShard, id: &str) -> Result<StoredSaga, Refusal> {
+        self.decode_saga(id, scan_all(shard, self.of_saga(id)).await?)
+    }
+
+    /// Returns the keys of all records of the saga `id`.
+    pub(super) fn of_saga(self, id: &str) -> Range<Vec<u8>> {
+        self.outcome(id)..successor(&self.failures(id))
+    }
+
+    pub(super) fn decode_saga(
+        self,
+        id: &str,
+        records: Vec<(Vec<u8>, Vec<u8>)>,
+    ) -> Result<StoredSaga, Refusal> {
         let mut saga = StoredSaga::default();
         let outcome = self.outcome(id);
         let failures = self.failures(id);
-        let keys = outcome.clone()..successor(&failures);
 
-        for (key, value) in scan_all(shard, keys).await? {
+        for (key, value) in records {
             if key == outcome {
                 saga.outcome = Some(decode(&value)?);
             } else if key == failures {

@@ -12,14 +12,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::active::Active;
-use super::bucket::SagaBucket;
+use super::catalog::Catalog;
+use super::events::Moment;
 use super::stored::Keys;
-use super::wire::{Action, Caller, Starter};
+use super::wire::{Action, Starter};
 use crate::handle::OwnedShard;
-use crate::losses::Losses;
 use crate::saga::idempotency_keys::after_use;
 use crate::shard::commit::Commit;
+use crate::shard::context::CommitContext;
 use crate::shard::queue::INBOX_SENDER;
 use crate::store::records::{
     Address, Destination, KeySeed, MessageId, Position, Queued, decode, encode,
@@ -49,15 +49,46 @@ pub(super) struct TracedStart {
 }
 
 impl HashedStart {
+    /// Returns the hash of a request for the saga `id`, if it is a valid start that needs one.
+    pub(super) fn of(
+        catalog: &Catalog,
+        id: &str,
+        action: &Action,
+        starter: Option<&Starter>,
+    ) -> Option<Self> {
+        let (Action::Start(input) | Action::Run(input)) = action else {
+            return None;
+        };
+        if !is_traced(starter) {
+            return None;
+        }
+
+        Some(Self {
+            input: input.clone(),
+            hash: catalog
+                .current()
+                .start_hash(&catalog.name, id, input)
+                .ok()?,
+        })
+    }
+
     pub(super) async fn read_trace(
         &self,
         keys: Keys,
         shard: &OwnedShard,
     ) -> Result<TracedStart, Refusal> {
-        let trace = shard.get(keys.trace(self.hash)).await?;
+        let trace = shard.get(self.trace_key(keys)).await?;
+        self.with_trace(trace.as_deref())
+    }
+
+    pub(super) fn trace_key(&self, keys: Keys) -> Vec<u8> {
+        keys.trace(self.hash)
+    }
+
+    pub(super) fn with_trace(&self, trace: Option<&[u8]>) -> Result<TracedStart, Refusal> {
         Ok(TracedStart {
             start: self.clone(),
-            trace: trace.as_deref().map(decode).transpose()?,
+            trace: trace.map(decode).transpose()?,
         })
     }
 }
@@ -92,68 +123,50 @@ pub(super) fn is_traced(starter: Option<&Starter>) -> bool {
     })
 }
 
-impl SagaBucket {
-    /// Returns the hash of a request, if it is a valid start that needs one.
-    pub(super) fn hash_start(
-        &self,
-        id: &str,
-        action: &Action,
-        caller: &Caller,
-    ) -> Option<HashedStart> {
-        let (Action::Start(input) | Action::Run(input)) = action else {
-            return None;
-        };
-        if !is_traced(caller.starter.as_deref()) {
-            return None;
-        }
+/// Returns the starter of the saga `id` among the sagas `name`, which a client starts. It holds the
+/// seed of the keys, and takes that to the steps on entities.
+pub(super) fn client_starter(name: &Arc<str>, id: &Arc<str>, moment: Moment) -> Box<Starter> {
+    let message = StartMessage {
+        sender: Address {
+            destination: Destination::Sagas(Arc::clone(name)),
+            key: Arc::clone(id),
+        },
+        id: MessageId::default(),
+        seed: KeySeed {
+            earliest: moment.losses.earliest_time(moment.now.wall),
+            ..KeySeed::default()
+        },
+    };
+    Box::new(Starter {
+        message,
+        callback: None,
+    })
+}
 
-        let hash = self.sagas.definitions[0].start_hash(&self.sagas.name, id, input);
-        Some(HashedStart {
-            input: input.clone(),
-            hash: hash.ok()?,
-        })
-    }
+/// Stores the trace of the finished saga `number`, which is retained `until` then.
+pub(super) fn leave_trace(
+    commit: &mut Commit,
+    context: CommitContext<'_>,
+    keys: Keys,
+    starter: Option<&Starter>,
+    number: u64,
+    until: WallTime,
+) {
+    let Some(starter) = starter.filter(|starter| is_traced(Some(starter))) else {
+        return;
+    };
 
-    /// Returns the starter of the saga `id` that a client starts at the wall time `now`. It holds
-    /// the seed of the keys, and takes that to the steps on entities.
-    pub(super) fn client_starter(&self, id: &Arc<str>, now: WallTime) -> Box<Starter> {
-        let message = StartMessage {
-            sender: Address {
-                destination: Destination::Sagas(Arc::clone(&self.sagas.name)),
-                key: Arc::clone(id),
-            },
-            id: MessageId::default(),
-            seed: KeySeed {
-                earliest: Losses::of(&self.sagas.engine.node.sharding).earliest_time(now),
-                ..KeySeed::default()
-            },
-        };
-        Box::new(Starter {
-            message,
-            callback: None,
-        })
-    }
+    let key = keys.trace(starter.message.seed.hash);
+    let trace = Trace {
+        number,
+        expiry: context.expiry_position(until + KeySeed::TRACE_LIFETIME),
+    };
 
-    /// Stores the trace of the finished `saga`, whose retention ends at the wall time `until`.
-    pub(super) fn leave_trace(&self, commit: &mut Commit, saga: &Active, until: WallTime) {
-        let starter = saga.starter.as_deref();
-        let Some(starter) = starter.filter(|starter| is_traced(Some(starter))) else {
-            return;
-        };
+    // Unlike a plain expiry, this kind keeps its position when the shard count changes.
+    let (prefix, suffix) = key.split_last_chunk().expect("the key ends with a hash");
+    let numbers = vec![u32::from_be_bytes(*suffix)];
+    let expiry = Queued::ListExpiry(Bytes::copy_from_slice(prefix), numbers);
 
-        let key = self.keys.trace(starter.message.seed.hash);
-        let due = until + KeySeed::TRACE_LIFETIME;
-        let trace = Trace {
-            number: saga.number,
-            expiry: self.shard.context().expiry_position(due),
-        };
-
-        // Unlike a plain expiry, this kind keeps its position when the shard count changes.
-        let (prefix, number) = key.split_last_chunk().expect("the key ends with a hash");
-        let numbers = vec![u32::from_be_bytes(*number)];
-        let expiry = Queued::ListExpiry(Bytes::copy_from_slice(prefix), numbers);
-
-        commit.enqueue(trace.expiry, encode(&expiry));
-        commit.put(key, encode(&trace));
-    }
+    commit.enqueue(trace.expiry, encode(&expiry));
+    commit.put(key, encode(&trace));
 }

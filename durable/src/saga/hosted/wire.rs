@@ -9,12 +9,11 @@ use greenroom::remote::RemoteMessage;
 use greenroom::trace::TraceParent;
 use greenroom_protocols_core::saga::SagaOutcome;
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
 
 use crate::saga::{Aborted, ActiveSaga, HistoryEvent, SagaState};
 use crate::store::records::{Address, Position};
 use crate::store::task_records::Callback;
-use crate::wire::{Message, Refusal, Response, StartMessage};
+use crate::wire::{Message, Response, StartMessage};
 
 /// The encoded result of a saga, which is empty if it could not be stored.
 pub(crate) type SagaResult = Result<Bytes, Aborted>;
@@ -45,15 +44,6 @@ pub(super) struct SagaRequest {
     pub(super) cause: Option<TraceParent>,
 }
 
-/// The way back to a caller. A reply to another node cannot tell that its caller has given up, and
-/// takes one of the connection's slots for asks until it is dropped.
-pub(super) struct Caller {
-    pub(super) reply: Response<Answer>,
-    pub(super) deadline: Instant,
-    pub(super) cause: Option<TraceParent>,
-    pub(super) starter: Option<Box<Starter>>,
-}
-
 /// The entity or the inbox that has started a saga. For a client, the sender is the saga itself.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Starter {
@@ -78,19 +68,10 @@ impl Action {
     }
 }
 
-impl Caller {
-    pub(super) fn send(self, answer: Result<Answer, Refusal>) {
-        self.reply.send(answer);
-    }
-
+impl Starter {
     /// Returns the start, if it is by an entity that waits for the outcome.
     pub(super) fn awaited_start(&self) -> Option<&StartMessage> {
-        let starter = self.starter.as_deref()?;
-        starter.callback.is_some().then_some(&starter.message)
-    }
-
-    pub(super) fn is_waiting(&self, now: Instant) -> bool {
-        now < self.deadline && self.reply.is_awaited()
+        self.callback.is_some().then_some(&self.message)
     }
 }
 

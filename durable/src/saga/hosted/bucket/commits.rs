@@ -6,27 +6,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::active::{Active, Records};
-use super::bucket::SagaBucket;
-use super::stored::{Entry, Place, RUNNING, WAITING};
-use super::wire::Starter;
+use super::SagaBucket;
 use crate::attempt::TaskError;
-use crate::engine::BacklogLimit;
-use crate::losses::Losses;
 use crate::saga::Aborted;
+use crate::saga::hosted::active::{Active, Records};
+use crate::saga::hosted::events::Effect;
+use crate::saga::hosted::stored::{Entry, Place, RUNNING, WAITING};
+use crate::saga::hosted::traces::leave_trace;
+use crate::saga::hosted::wire::Starter;
 use crate::sagas::key_of;
 use crate::shard::commit::Commit;
-use crate::store::records::{Address, Destination, EntityKeys, Position, Queued, ShardKey, encode};
+use crate::store::records::{Address, Destination, EntityKeys, Queued, ShardKey, encode};
 use crate::store::task_records::Source;
 use crate::wall_time::WallTime;
-use crate::wire::Refusal;
-
-/// The numbers of runs that one write of the head reserves.
-pub(super) const RESERVED_RUNS: u64 = 1 << 10;
 
 /// A commit of a saga that is not durable yet.
 pub(super) struct Unwritten {
-    pub(super) sequence: u64,
     pub(super) id: Arc<str>,
     /// The number by which the machine knows the write.
     pub(super) write: Option<u64>,
@@ -44,46 +39,35 @@ impl SagaBucket {
     }
 
     /// Adds `records` to the log, in as few commits as their size allows.
-    pub(super) fn persist(
-        &mut self,
-        saga: &mut Active,
-        write: Option<u64>,
-        records: Records,
-    ) -> Result<(), Refusal> {
+    pub(super) fn persist(&mut self, saga: &mut Active, write: Option<u64>, records: Records) {
         let mut commit = Commit::default();
         let mut part = Vec::new();
-        let mut size = saga.start.as_ref().map_or(0, |start| start.input.len());
+        let mut size = saga.log.start.as_ref().map_or(0, |start| start.input.len());
 
         for record in records {
-            let (writes, record_size) = saga.take_writes(&record);
+            let (writes, record_size) = saga.attempts.take_writes(&record);
 
             // Only the first record that an input causes has a size, so the log is valid up to it.
             if size + record_size > self.max_value_size() && size > 0 {
-                let place = self.running_place(saga.place);
-                self.commit(saga, take(&mut commit), take(&mut part), place, None)?;
+                let place = self.running_place(saga.log.place);
+                self.commit(saga, take(&mut commit), take(&mut part), place, None);
                 size = 0;
             }
 
             for (keyspace, index, value) in writes {
-                commit.put(self.keys.record(keyspace, index), value);
+                commit.put(self.home.keys.record(keyspace, index), value);
             }
             size += record_size;
             part.push(record);
         }
 
-        let place = match (saga.machine.outcome(), due_time(saga), saga.place) {
+        let place = match (saga.machine.outcome(), due_time(saga), saga.log.place) {
             (Some(_), ..) => Place::Finished,
-            (None, Some(due), Place::Waiting(timer)) if timer.due() == due => saga.place,
-            (None, Some(due), _) => Place::Waiting(self.position(due)),
+            (None, Some(due), Place::Waiting(timer)) if timer.due() == due => saga.log.place,
+            (None, Some(due), _) => Place::Waiting(self.context().position(due)),
             (None, None, place) => self.running_place(place),
         };
-        self.commit(saga, commit, part, place, write)
-    }
-
-    /// Returns a new position in the queue of the shard, for a timer at the wall time `due`.
-    pub(super) fn position(&self, due: WallTime) -> Position {
-        let id = self.shard.next_id();
-        Position::due_at(due, id)
+        self.commit(saga, commit, part, place, write);
     }
 
     /// Adds an entry with `records` to `commit`, moves `saga` to `place`, and submits the commit.
@@ -95,19 +79,19 @@ impl SagaBucket {
         records: Records,
         place: Place,
         write: Option<u64>,
-    ) -> Result<(), Refusal> {
-        let previous = saga.place;
-        let is_new = saga.log_len == 0;
+    ) {
+        let previous = saga.log.place;
+        let is_new = saga.log.len == 0;
 
         let entry = Entry {
-            time: saga.started_at + saga.now,
-            start: saga.start.take(),
-            cause: saga.cause.take(),
-            error: saga.abort_error(&records),
+            time: saga.started_at + saga.age,
+            start: saga.log.start.take(),
+            cause: saga.log.cause.take(),
+            error: saga.attempts.abort_error(&records),
             records,
             place,
         };
-        commit.put(self.keys.entry(&saga.id, saga.log_len), encode(&entry));
+        commit.put(self.home.keys.entry(&saga.id, saga.log.len), encode(&entry));
         saga.append(&entry);
 
         if is_new || place != previous {
@@ -115,21 +99,21 @@ impl SagaBucket {
             self.relocate(&mut commit, &saga.id, from, place);
         }
 
-        let mark = || EntityKeys(key_of(self.keys.bucket)).unfinished_saga(saga.number);
+        let mark = || EntityKeys(key_of(self.home.keys.bucket)).unfinished_saga(saga.number);
         if place == Place::Finished {
             commit.delete(mark());
         } else if is_new {
             commit.put(mark(), Vec::new());
         }
 
-        if let Some(expiry) = saga.obsolete_expiry.take() {
+        if let Some(expiry) = saga.log.obsolete_expiry.take() {
             commit.delete(ShardKey::Queue(expiry).encode());
         }
 
         match place {
             Place::Waiting(_) => {
                 let steps = encode(&saga.waiting_steps());
-                commit.put(self.keys.listing(WAITING, &saga.id), steps);
+                commit.put(self.home.keys.listing(WAITING, &saga.id), steps);
             }
             Place::Finished => {
                 self.retain(&mut commit, saga);
@@ -140,41 +124,33 @@ impl SagaBucket {
 
         // A saga that begins with a wait takes its number without being listed as running.
         self.reserve(&mut commit, saga.number);
-        let committed = self.shard.commit(commit, BacklogLimit::Normal)?;
+        self.effects.push(Effect::Commit(commit));
 
         let ended_run = match previous {
             Place::Running(run) if place != previous => Some(run),
             _ => None,
         };
-        saga.unwritten += 1;
+        saga.log.unwritten += 1;
         self.unwritten.push_back(Unwritten {
-            sequence: committed.sequence,
             id: Arc::clone(&saga.id),
             write,
             ended_run,
         });
-
-        // The later ones are awaited in turn, as each write becomes durable.
-        if self.unwritten.len() == 1 {
-            self.await_first_write();
-        }
-        Ok(())
     }
 
     /// Keeps the next owner from using the number `run` again.
     fn reserve(&mut self, commit: &mut Commit, run: u64) {
-        if run >= self.head.reserved {
-            self.head.reserved = run + RESERVED_RUNS;
-            commit.put(self.keys.head(), encode(&self.head));
+        if self.head.reserve(run) {
+            commit.put(self.home.keys.head(), encode(&self.head));
         }
     }
 
     /// Changes the indexes and the timer of the saga `id`.
     fn relocate(&mut self, commit: &mut Commit, id: &Arc<str>, from: Option<Place>, to: Place) {
-        let keys = self.keys;
+        let keys = self.home.keys;
         let waiting_before = self.head.waiting;
         let sender = || Arc::from(key_of(keys.bucket));
-        let name = Arc::clone(&self.sagas.name);
+        let name = Arc::clone(&self.catalog.name);
         let address = Address {
             destination: Destination::Sagas(name),
             key: Arc::clone(id),
@@ -188,7 +164,7 @@ impl SagaBucket {
             Some(Place::Waiting(timer)) => {
                 commit.delete(keys.listing(WAITING, id));
                 commit.delete(ShardKey::Queue(timer).encode());
-                commit.remove_timer(self.shard.number(), sender(), address.clone(), timer);
+                commit.remove_timer(self.home.ownership.shard, sender(), address.clone(), timer);
                 self.head.waiting = waiting_before.saturating_sub(1);
             }
             Some(Place::Finished) | None => {}
@@ -216,22 +192,22 @@ impl SagaBucket {
         if self.head.waiting != waiting_before {
             commit.put(keys.head(), encode(&self.head));
         }
-        self.update_gauges();
     }
 
     /// Stores the outcome of `saga`, and schedules the deletion of its records.
     fn retain(&self, commit: &mut Commit, saga: &Active) {
-        let context = self.shard.context();
-        let config = &self.sagas.definitions[0].config;
-        let key = self.keys.outcome(&saga.id);
-        let log = Bytes::from(self.keys.log(&saga.id));
+        let context = self.context();
+        let config = &self.catalog.current().config;
+        let key = self.home.keys.outcome(&saga.id);
+        let log = Bytes::from(self.home.keys.log(&saga.id));
 
         let after = |retention| context.now + retention;
         let until = after(config.retention);
         let history_until = after(config.history_retention).min(until);
 
-        let entries = 0..saga.log_len;
-        let (requests, history) = entries.partition(|entry| saga.request_entries.contains(entry));
+        let entries = 0..saga.log.len;
+        let (requests, history) =
+            entries.partition(|entry| saga.log.request_entries.contains(entry));
         // The log goes first, so that it never belongs to an earlier saga than the outcome.
         for (at, expiry) in [
             (history_until, Queued::ListExpiry(log.clone(), history)),
@@ -241,10 +217,17 @@ impl SagaBucket {
             commit.enqueue(context.expiry_position(at), encode(&expiry));
         }
 
-        self.leave_trace(commit, saga, until);
+        leave_trace(
+            commit,
+            context,
+            self.home.keys,
+            saga.starter.as_deref(),
+            saga.number,
+            until,
+        );
         commit.put(key, encode(&saga.outcome(history_until)));
-        if saga.has_stored_errors {
-            commit.delete(self.keys.failures(&saga.id));
+        if saga.attempts.has_stored_failures() {
+            commit.delete(self.home.keys.failures(&saga.id));
         }
     }
 
@@ -260,7 +243,6 @@ impl SagaBucket {
 
         // The commit has two other copies of the result.
         let limit = self.max_value_size() / 2;
-        let sharding = &self.sagas.engine.node.sharding;
         let result = match saga.result() {
             Ok(_) if saga.lacks_result() => Err(TaskError::ResultLost(
                 "an operator has finished the saga without its last step".to_owned(),
@@ -270,7 +252,7 @@ impl SagaBucket {
                 "it cannot be encoded, or exceeds {limit} bytes"
             ))),
             Err(aborted @ Aborted::Refused { .. }) => Err(TaskError::Refused(aborted.to_string())),
-            Err(aborted) if Losses::of(sharding).may_include(saga.earliest_start()) => {
+            Err(aborted) if self.moment.losses.may_include(saga.earliest_start()) => {
                 Err(TaskError::Exhausted(format!(
                     "{aborted}, but later steps may have run before a restore"
                 )))
@@ -278,17 +260,15 @@ impl SagaBucket {
             Err(aborted) => Err(TaskError::Refused(aborted.to_string())),
         };
 
-        let source = Source::Saga(Arc::clone(&self.sagas.name));
-        let mut body = callback.body(result, source, saga.started_by);
+        let source = Source::Saga(Arc::clone(&self.catalog.name));
+        let mut body = callback.body(result, source, saga.log.started_by);
         if let Some(seed) = &mut body.seed {
             seed.earliest = saga.earliest_time();
         }
 
-        let sender = key_of(self.keys.bucket).into();
+        let sender = key_of(self.home.keys.bucket).into();
         let to = message.sender.clone();
-        self.shard
-            .context()
-            .enqueue_message(commit, sender, to, body);
+        self.context().enqueue_message(commit, sender, to, body);
 
         // A saga must be able to finish, so new ones are refused instead.
         commit.exceeds_backlog = true;
@@ -297,7 +277,7 @@ impl SagaBucket {
 
 /// Returns whether the place of `saga` no longer matches what its machine waits for.
 pub(super) fn is_misplaced(saga: &Active) -> bool {
-    match saga.place {
+    match saga.log.place {
         Place::Running(_) => due_time(saga).is_some(),
         Place::Waiting(timer) => due_time(saga) != Some(timer.due()),
         Place::Finished => false,

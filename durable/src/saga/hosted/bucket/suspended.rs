@@ -12,27 +12,22 @@ use bytes::Bytes;
 use greenroom_protocols_core::saga::{
     AbortCause, Input, Saga, SagaLogRecord, SagaOutcome, SignalState,
 };
-use greenroom_resilience::logging;
 
-use super::active::Active;
-use super::bucket::{PendingLoad, SagaBucket};
-use super::requests::{Limit, check_signal, deny_suspended};
-use super::stored::Place;
-use super::wire::{Action, Answer, Caller, Denial};
+use super::loads::PendingLoad;
+use super::requests::{check_signal, deny_suspended};
+use super::{Limit, SagaBucket, Slot};
 use crate::saga::Aborted;
+use crate::saga::hosted::active::Active;
+use crate::saga::hosted::events::{Caller, Report};
+use crate::saga::hosted::stored::Place;
+use crate::saga::hosted::wire::{Action, Answer, Denial};
 use crate::shard::commit::Commit;
-use crate::wire::Refusal;
 
 type Record = SagaLogRecord<Bytes>;
 
 impl SagaBucket {
-    pub(super) fn serve_suspended(
-        &mut self,
-        saga: &mut Active,
-        action: Action,
-        reply: Caller,
-    ) -> Result<(), Refusal> {
-        saga.advance(self.sagas.engine.wall_time());
+    pub(super) fn serve_suspended(&mut self, saga: &mut Active, action: Action, caller: Caller) {
+        saga.advance(self.moment.now.wall);
 
         let mut record = None;
         let mut answer = Answer::Done;
@@ -53,21 +48,20 @@ impl SagaBucket {
                 record = Some(Record::AbortRequested(AbortCause::Cancelled));
             }
             Action::ForceFinish(outcome) => record = Some(Record::Finished(outcome)),
-            Action::Wake(timer) if saga.place != Place::Waiting(timer) => {}
-            Action::Wake(_) if self.has_room_for_suspended() => self.store(saga, None)?,
+            Action::Wake(timer) if saga.log.place != Place::Waiting(timer) => {}
+            Action::Wake(_) if self.has_room_for_suspended() => self.store(saga, None),
             action => {
-                let reason = saga.status(&self.head.executor).suspended;
+                let reason = saga.status(&self.catalog.executor).suspended;
                 let reason = reason.unwrap_or_default();
                 answer = deny_suspended(&saga.id, &reason, &action);
             }
         }
 
         if record.is_some() {
-            saga.cause = reply.cause;
-            self.store(saga, record)?;
+            saga.log.cause = caller.cause;
+            self.store(saga, record);
         }
-        saga.answers.push((reply, answer));
-        Ok(())
+        saga.waiters.answers.push((caller, answer));
     }
 
     fn has_room_for_suspended(&self) -> bool {
@@ -75,18 +69,18 @@ impl SagaBucket {
     }
 
     /// Adds `record` to the log, and lists the saga so that the next owner resumes it at once.
-    fn store(&mut self, saga: &mut Active, record: Option<Record>) -> Result<(), Refusal> {
+    fn store(&mut self, saga: &mut Active, record: Option<Record>) {
+        let was_running = saga.is_running();
         let Some(suspension) = &mut saga.suspension else {
-            return Ok(());
+            return;
         };
 
         suspension.records.extend(record.clone());
         suspension.needs_reload |= matches!(record, Some(Record::AbortRequested(_)));
 
-        let was_running = matches!(saga.place, Place::Running(_));
         let place = if let Some(Record::Finished(outcome)) = record {
             let plan = Arc::clone(&saga.definition.plan);
-            saga.machine = Saga::open(saga.now, plan, suspension.records.drain(..));
+            saga.machine = Saga::open(saga.age, plan, suspension.records.drain(..));
             saga.suspension = None;
             if was_running {
                 self.suspended -= 1;
@@ -94,54 +88,50 @@ impl SagaBucket {
             self.on_finished(saga, outcome);
             Place::Finished
         } else if was_running {
-            saga.place
+            saga.log.place
         } else if self.has_room_for_suspended() {
             self.report_suspended(&saga.id, &suspension.reason);
-            self.running_place(saga.place)
+            self.running_place(saga.log.place)
         } else {
             // Without room in memory, a timer that is due has the same effect.
-            Place::Waiting(self.position(self.sagas.engine.wall_time()))
+            Place::Waiting(self.context().position(self.moment.now.wall))
         };
 
         let records = Vec::from_iter(record);
-        self.commit(saga, Commit::default(), records, place, None)
+        self.commit(saga, Commit::default(), records, place, None);
     }
 
     /// Counts and logs a saga that should run, and so stays in memory.
     pub(super) fn report_suspended(&mut self, id: &Arc<str>, reason: &str) {
-        if let Some(suppressed) = self.sagas.engine.admit_warning("suspended") {
-            let error = Denial::Suspended(reason.to_owned()).into_error(id);
-            logging::error!(suppressed, "{error}");
-        }
-
-        self.gauges().stuck.lock().insert(Arc::clone(id));
+        self.effects.report(Report::Suspended {
+            saga: Arc::clone(id),
+            reason: reason.to_owned(),
+        });
+        self.set_stuck(id);
         self.suspended += 1;
     }
 
-    /// Answers the requests for `saga` once they are durable. Returns it if it stays in memory.
-    pub(super) fn settle_suspended(&mut self, mut saga: Box<Active>) -> Option<Box<Active>> {
-        if saga.unwritten > 0 {
-            return Some(saga);
+    /// Answers the requests for `saga` once they are durable. It stays in memory if it should run.
+    pub(super) fn settle_suspended(&mut self, mut saga: Box<Active>) {
+        if saga.log.unwritten == 0 {
+            self.send_answers(&mut saga);
+
+            if !saga.is_running() {
+                self.slots.remove(&saga.id);
+                return;
+            }
+            if saga
+                .suspension
+                .as_ref()
+                .is_some_and(|suspension| suspension.needs_reload)
+            {
+                self.clear_stuck(&saga.id);
+                self.suspended -= 1;
+                return self.load(saga.id, PendingLoad::of_running());
+            }
         }
 
-        for (reply, answer) in saga.answers.drain(..) {
-            reply.send(Ok(answer));
-        }
-
-        if !matches!(saga.place, Place::Running(_)) {
-            self.slots.remove(&saga.id);
-            return None;
-        }
-
-        let suspension = saga.suspension.as_ref();
-        if suspension.is_some_and(|suspension| suspension.needs_reload) {
-            self.gauges().stuck.lock().remove(&saga.id);
-            self.suspended -= 1;
-            self.load(saga.id, PendingLoad::of_running());
-            return None;
-        }
-
-        Some(saga)
+        self.slots.insert(Arc::clone(&saga.id), Slot::Active(saga));
     }
 }
 

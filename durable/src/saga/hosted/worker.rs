@@ -1,0 +1,230 @@
+//! [`BucketWorker`]: feeds a [`SagaBucket`] its events, and performs its effects.
+
+use std::collections::VecDeque;
+use std::mem::take;
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, poll_immediate};
+use futures::stream::FuturesUnordered;
+use slab::Slab;
+use tokio::sync::mpsc;
+use tokio::task::coop::consume_budget;
+
+use super::bucket::{MAX_SLEEP, SagaBucket};
+use super::events::{Caller, CallerId, Effect, Event};
+use super::reports::Reporter;
+use super::store::BucketStore;
+use super::wire::{Action, Answer, Order, SagaRequest};
+use crate::engine::BacklogLimit;
+use crate::handle::InvariantChecks;
+use crate::shard::state::AwaitedWrite;
+use crate::wire::{Refusal, Response, not_owned};
+use crate::workers::waiting::{Woken, next_event};
+
+/// How a job of the worker has ended.
+enum Ended {
+    Event(Event),
+    /// The write with this sequence number is durable, or has failed and is repeated.
+    Write(u64, Result<(), Refusal>),
+    /// An attempt has found that the lease is no longer valid.
+    LeaseLost,
+    /// A query has been answered, or an attempt was interrupted.
+    Quietly,
+}
+
+pub(super) struct BucketWorker {
+    bucket: SagaBucket,
+    store: Arc<BucketStore>,
+    reporter: Reporter,
+    jobs: FuturesUnordered<BoxFuture<'static, Ended>>,
+    replies: Slab<Response<Answer>>,
+    /// The sequence number of the write of each commit that is not durable yet, oldest first.
+    writes: VecDeque<u64>,
+    /// An empty list, for the next effects.
+    spare: Vec<Effect>,
+    checks: InvariantChecks,
+}
+
+impl BucketWorker {
+    pub(super) fn new(bucket: SagaBucket, store: BucketStore, reporter: Reporter) -> Self {
+        Self {
+            bucket,
+            store: Arc::new(store),
+            reporter,
+            jobs: FuturesUnordered::new(),
+            replies: Slab::new(),
+            writes: VecDeque::new(),
+            spare: Vec::new(),
+            checks: InvariantChecks::default(),
+        }
+    }
+
+    /// Serves `orders` until this node loses the shard or its lease.
+    pub(super) async fn run(mut self, orders: &mut mpsc::Receiver<Order>) -> Result<!, Refusal> {
+        let shard = self.store.shard.clone();
+        let mut lost = pin!(shard.lost());
+        self.handle(Event::Tick)?;
+
+        loop {
+            let mut next_order = pin!(async {
+                tokio::select! {
+                    biased;
+                    () = &mut lost => Err(not_owned()),
+                    order = orders.recv() => order.ok_or_else(not_owned),
+                }
+            });
+            let wake_at = self.bucket.wake_at();
+            let wake_at = wake_at.and_then(|uptime| shard.engine.instant_of(uptime));
+            let (ended, order) = match next_event(&mut self.jobs, &mut next_order, wake_at).await {
+                // A step that fails and is retried at once has a job ready in every round. So each
+                // round also takes an order, and counts against the budget of the task.
+                Woken::Job(ended) => {
+                    consume_budget().await;
+                    (Some(ended), poll_immediate(next_order).await)
+                }
+                Woken::Signal(order) => (None, Some(order)),
+                Woken::Timeout => (Some(Ended::Event(Event::Tick)), None),
+            };
+
+            // A paused process can get here before it has noticed anything else.
+            shard.check_lease()?;
+            let order = order.transpose()?;
+            if let Some(ended) = ended {
+                self.on_ended(ended)?;
+            }
+            if let Some(order) = order {
+                self.on_order(order)?;
+            }
+        }
+    }
+
+    fn on_ended(&mut self, ended: Ended) -> Result<(), Refusal> {
+        match ended {
+            Ended::Event(event) => self.handle(event),
+            Ended::Write(sequence, Ok(())) => {
+                let count = self.writes.partition_point(|write| *write <= sequence);
+                self.writes.drain(..count);
+                self.await_first_write();
+                self.handle(Event::Written(count))
+            }
+            Ended::Write(_, Err(_)) => {
+                self.await_first_write();
+                self.store.shard.check_owned()
+            }
+            Ended::LeaseLost => Err(not_owned()),
+            Ended::Quietly => Ok(()),
+        }
+    }
+
+    fn on_order(&mut self, Order { request, reply }: Order) -> Result<(), Refusal> {
+        let SagaRequest {
+            id,
+            action,
+            timeout,
+            cause,
+        } = *request;
+
+        let (action, starter) = match action {
+            Action::History | Action::Waiting(_) | Action::Records(..) => {
+                let store = Arc::clone(&self.store);
+                self.jobs.push(Box::pin(async move {
+                    reply.send(store.query(&id, action).await);
+                    Ended::Quietly
+                }));
+                return Ok(());
+            }
+            Action::StartFor(input, starter) => (Action::Start(input), Some(starter)),
+            action => (action, None),
+        };
+
+        let is_start = matches!(action, Action::Start(_) | Action::Run(_));
+        let caller = Caller {
+            id: CallerId(self.replies.insert(reply)),
+            deadline: self.store.shard.engine.uptime() + timeout.min(MAX_SLEEP),
+            cause,
+            lacks_space: is_start && !self.store.has_space_for(starter.as_deref()),
+            starter,
+        };
+        self.handle(Event::Request(id, action, caller))
+    }
+
+    fn handle(&mut self, event: Event) -> Result<(), Refusal> {
+        let bucket = &mut self.bucket;
+        bucket.handle(self.store.moment(), event);
+        self.reporter.set_counts(bucket.running(), bucket.waiting());
+
+        let engine = &self.store.shard.engine;
+        let violation =
+            self.checks
+                .run(&engine.node, || bucket.size(), || bucket.check_invariants());
+        engine.report_violation(violation);
+
+        let mut effects = bucket.take_effects(take(&mut self.spare));
+        for effect in effects.drain(..) {
+            self.perform(effect)?;
+        }
+        self.spare = effects;
+        Ok(())
+    }
+
+    fn perform(&mut self, effect: Effect) -> Result<(), Refusal> {
+        let shard = &self.store.shard;
+        match effect {
+            Effect::Commit(commit) => {
+                let committed = shard.commit(commit, BacklogLimit::Normal)?;
+                self.writes.push_back(committed.sequence);
+
+                // The later ones are awaited in turn, as each write becomes durable.
+                if self.writes.len() == 1 {
+                    self.await_first_write();
+                }
+            }
+            Effect::Store(commit) => _ = shard.add_to_write(commit)?,
+            Effect::Load(load) => {
+                let store = Arc::clone(&self.store);
+                self.jobs.push(Box::pin(async move {
+                    let loaded = store.load(&load).await;
+                    Ended::Event(Event::Loaded(load.id, loaded))
+                }));
+            }
+            Effect::Attempt(attempt) => {
+                let store = Arc::clone(&self.store);
+                self.jobs.push(Box::pin(async move {
+                    store.shard.engine.node.sharding.resumed().await;
+
+                    // Checked right before the handler, which a paused process reaches much later.
+                    if store.shard.check_lease().is_err() {
+                        return Ended::LeaseLost;
+                    }
+
+                    let system = &store.shard.engine.node.system;
+                    let attempted = attempt.run(system, &store.catalog.name).await;
+                    attempted.map_or(Ended::Quietly, |ended| {
+                        Ended::Event(Event::Attempted(ended))
+                    })
+                }));
+            }
+            Effect::Interrupt(attempt) => attempt.abort(),
+            Effect::Reply(CallerId(key), answer) => self.replies.remove(key).send(answer),
+            Effect::Forget(CallerId(key)) => drop(self.replies.remove(key)),
+            Effect::Report(report) => self.reporter.report(report),
+        }
+        Ok(())
+    }
+
+    fn await_first_write(&self) {
+        let Some(&sequence) = self.writes.front() else {
+            return;
+        };
+
+        let shard = self.store.shard.clone();
+        let write = async move { shard.flush(AwaitedWrite::Sequence(sequence)).await };
+        self.jobs.push(
+            write
+                .map(move |result| Ended::Write(sequence, result))
+                .boxed(),
+        );
+    }
+}
