@@ -115,7 +115,8 @@ impl EntityRuntime {
                 });
                 let runner = TaskRunner::new(&engine, self.router(), task_kinds, start);
                 self.spawn_worker(&actors, runner.run().boxed());
-                self.spawn_worker(&actors, TaskGate::new(&engine).run().boxed());
+                let gate = TaskGate::new(&engine, Arc::<SharedEngine>::clone(&engine));
+                self.spawn_worker(&actors, gate.run().boxed());
 
                 let permits = PermitClient::new(&engine, self.router());
                 self.spawn_worker(&actors, permits.run().boxed());

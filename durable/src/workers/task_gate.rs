@@ -1,4 +1,5 @@
-//! [`TaskGate`]: decides in which shards attempts may begin, and lets them finish before a move.
+//! [`TaskGate`]: decides in which shards the attempts of tasks or saga steps may begin, and lets
+//! them finish before a move.
 //!
 //! # Design
 //!
@@ -24,8 +25,35 @@ use crate::handle::SharedEngine;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+/// What makes the attempts of one type.
+pub(crate) trait Gated: Send + Sync {
+    /// Keeps attempts from beginning in all shards except those that are `released`.
+    fn hold_except(&self, released: BTreeSet<u32>);
+
+    /// Returns whether the end of an attempt in the held `shard` is not stored yet.
+    fn has_attempts(&self, shard: u32) -> bool;
+
+    /// Tells the attempts of `shard` that their time is up.
+    fn interrupt(&self, shard: u32);
+}
+
+impl Gated for SharedEngine {
+    fn hold_except(&self, released: BTreeSet<u32>) {
+        self.update(|engine| engine.hold_tasks_except(released));
+    }
+
+    fn has_attempts(&self, shard: u32) -> bool {
+        self.read(|engine| engine.has_unfinished_attempts(shard))
+    }
+
+    fn interrupt(&self, shard: u32) {
+        self.update(|engine| engine.interrupt_attempts(shard));
+    }
+}
+
 pub(crate) struct TaskGate {
     engine: Arc<SharedEngine>,
+    gated: Arc<dyn Gated>,
     /// The time that the attempts of a drained shard have to finish.
     grace: Duration,
     /// The further time that they have to store their interruption.
@@ -42,11 +70,12 @@ struct Drain {
 
 impl TaskGate {
     /// Creates the gate, for whose drains a shutdown then waits.
-    pub(crate) fn new(engine: &Arc<SharedEngine>) -> Arc<Self> {
+    pub(crate) fn new(engine: &Arc<SharedEngine>, gated: Arc<dyn Gated>) -> Arc<Self> {
         // The shards must have moved when 90% of the shutdown's time has passed.
         let system = &engine.node.system;
         let gate = Arc::new(Self {
             engine: Arc::clone(engine),
+            gated,
             grace: system.shutdown_timeout() / 5 * 4,
             store_grace: system.shutdown_timeout() / 25,
             is_stopping: AtomicBool::new(false),
@@ -97,9 +126,7 @@ impl TaskGate {
         let released = shards
             .clone()
             .filter(|shard| !is_paused && !is_leaving(*shard));
-        let released = released.collect();
-        self.engine
-            .update(|engine| engine.hold_tasks_except(released));
+        self.gated.hold_except(released.collect());
 
         // The coordinator can withdraw a move.
         drains.retain(|shard, _| is_leaving(*shard));
@@ -126,15 +153,14 @@ impl TaskGate {
     /// Interrupts the attempts of `shard` if their time is up. Returns whether its drain has ended.
     fn advance(&self, shard: u32, drain: &mut Drain) -> bool {
         // An impaired node could not store the ends.
-        if !self.has_attempts(shard) || self.engine.node.sharding.is_impaired() {
+        if !self.gated.has_attempts(shard) || self.engine.node.sharding.is_impaired() {
             return true;
         }
 
         let elapsed = drain.since.elapsed();
         if elapsed >= self.grace && !drain.has_interrupted {
             drain.has_interrupted = true;
-            self.engine
-                .update(|engine| engine.interrupt_attempts(shard));
+            self.gated.interrupt(shard);
             self.log_interruption();
         }
 
@@ -146,29 +172,24 @@ impl TaskGate {
         self.is_stopping.store(true, Ordering::Relaxed);
         self.stop_requested.notify_one();
         // The worker may not run before the first check below.
-        self.engine
-            .update(|engine| engine.hold_tasks_except(BTreeSet::new()));
+        self.gated.hold_except(BTreeSet::new());
 
         let sharding = &self.engine.node.sharding;
         let since = Instant::now();
-        let has_attempts = || (0..sharding.shard_count()).any(|shard| self.has_attempts(shard));
+        let has_attempts =
+            || (0..sharding.shard_count()).any(|shard| self.gated.has_attempts(shard));
         let has_time = || since.elapsed().saturating_sub(self.grace) <= self.store_grace;
         while has_attempts() && has_time() && !sharding.is_impaired() {
             sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn has_attempts(&self, shard: u32) -> bool {
-        self.engine
-            .read(|engine| engine.has_unfinished_attempts(shard))
-    }
-
     fn log_interruption(&self) {
         if let Some(suppressed) = self.engine.admit_warning("drain") {
             logging::warn!(
                 entity_type = &**self.engine.name(), limit = ?self.grace, suppressed,
-                "interrupted the attempts of tasks to give up their shard, so their outcomes are \
-                 unknown; to give them more time, raise `shutdown_timeout`"
+                "interrupted the attempts of tasks or saga steps to give up their shard, so their \
+                 outcomes are unknown; to give them more time, raise `shutdown_timeout`"
             );
         }
     }

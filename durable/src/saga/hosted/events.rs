@@ -36,8 +36,19 @@ pub(super) enum Event {
     Attempted(Attempted),
     /// This many further [commits](Effect::Commit) are durable.
     Written(usize),
+    /// The [gate](crate::workers::task_gate) has opened or closed.
+    Gate(Gate),
     /// Only time has passed.
     Tick,
+}
+
+/// Whether attempts may begin.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Gate {
+    Open,
+    /// The shard is about to move, or the work of the cluster is paused.
+    #[default]
+    Held,
 }
 
 /// What the worker must do after a transition, in order.
@@ -125,6 +136,17 @@ pub(super) struct Attempted {
     pub(super) id: AttemptId,
     pub(super) result: Result<Bytes, StepError>,
     pub(super) writes: StepWrites,
+}
+
+/// What a bucket has in it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Census {
+    /// The sagas that are listed as running.
+    pub(super) running: usize,
+    /// The sagas that only wait.
+    pub(super) waiting: u64,
+    /// Whether an attempt may have begun whose end is not durable.
+    pub(super) is_busy: bool,
 }
 
 /// Something for the logs and the metrics. Each `Arc<str>` is the ID of a saga.

@@ -1,5 +1,6 @@
 //! [`SagaHost`]: the buckets of one name on one node, and the way of requests to their tasks.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,10 +12,11 @@ use greenroom::codec::CodecError;
 use greenroom::{Actor, ActorResult, Context, Failure, SpawnError, StopReason};
 use greenroom_protocols::host::Retry;
 use greenroom_resilience::logging;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tracing::{Instrument, Span};
 
 use super::client::SagaClient;
+use super::events::Gate;
 use super::reports::{Reporter, Statistics};
 use super::store::BucketStore;
 use super::stored::Keys;
@@ -29,6 +31,7 @@ use crate::sagas::{BUCKETS, SagaRecipient, bucket_of, key_of};
 use crate::shard::state::AwaitedWrite;
 use crate::store::records::{Body, Position, StoredSignal};
 use crate::wire::{Messages, Receipt, Refusal, not_owned};
+use crate::workers::task_gate::{Gated, TaskGate};
 use crate::workers::waiting::RETRY_DELAYS;
 
 /// The most requests between the actor of a bucket and its task. Further ones wait in the
@@ -51,6 +54,7 @@ pub(in crate::saga) struct SagaHost {
     /// Starts a saga for an entity.
     start: Box<StartFn>,
     queues: Vec<mpsc::Sender<Order>>,
+    gates: [watch::Sender<Gate>; BUCKETS as usize],
 }
 
 impl SagaHost {
@@ -91,6 +95,7 @@ impl SagaHost {
                 client,
                 start,
                 queues,
+                gates: Default::default(),
             });
 
             let hosted = Arc::clone(&sagas);
@@ -102,6 +107,9 @@ impl SagaHost {
             let entities = runtime.host(registered, actor).await?;
             runtime.router().add_sagas(name, Arc::<Self>::clone(&sagas));
 
+            let gate = TaskGate::new(&sagas.engine, Arc::<Self>::clone(&sagas));
+            runtime.spawn_worker(&entities, gate.run().boxed());
+
             for (bucket, orders) in (0..).zip(receivers) {
                 let task = Arc::clone(&sagas).run_bucket(bucket, orders);
                 runtime.spawn_worker(&entities, task.boxed());
@@ -110,9 +118,13 @@ impl SagaHost {
         })
     }
 
+    fn shard_of(&self, bucket: u8) -> u32 {
+        self.engine.node.sharding.shard_of(key_of(bucket))
+    }
+
     /// Runs `bucket` whenever this node has the lease on its shard.
     async fn run_bucket(self: Arc<Self>, bucket: u8, mut orders: mpsc::Receiver<Order>) -> ! {
-        let number = self.engine.node.sharding.shard_of(key_of(bucket));
+        let number = self.shard_of(bucket);
         let mut retry = Retry::new(RETRY_DELAYS, &self.engine.node.system);
 
         loop {
@@ -130,11 +142,9 @@ impl SagaHost {
                     };
 
                     // It ends when the shard is lost, and its callers then ask the next owner.
-                    drop(
-                        BucketWorker::new(machine, store, reporter)
-                            .run(&mut orders)
-                            .await,
-                    );
+                    let worker = BucketWorker::new(machine, store, reporter);
+                    let gate = self.gates[usize::from(bucket)].subscribe();
+                    drop(worker.run(&mut orders, gate).await);
                 }
                 Err(refusal) => {
                     if let Refusal::Failed(error) = &refusal
@@ -255,6 +265,25 @@ impl SagaHost {
     }
 }
 
+impl Gated for SagaHost {
+    fn hold_except(&self, released: BTreeSet<u32>) {
+        for (bucket, gate) in (0..).zip(&self.gates) {
+            let next = match released.contains(&self.shard_of(bucket)) {
+                true => Gate::Open,
+                false => Gate::Held,
+            };
+            gate.send_if_modified(|current| std::mem::replace(current, next) != next);
+        }
+    }
+
+    fn has_attempts(&self, shard: u32) -> bool {
+        (0..BUCKETS).any(|bucket| self.shard_of(bucket) == shard && self.statistics.is_busy(bucket))
+    }
+
+    /// There is nothing to store: the next owner repeats each step that has no outcome.
+    fn interrupt(&self, _shard: u32) {}
+}
+
 impl SagaRecipient for SagaHost {
     fn input_version(&self) -> u32 {
         self.definitions[0].version
@@ -320,8 +349,7 @@ impl Actor for BucketActor {
         };
 
         let engine = &self.sagas.engine;
-        let shard = engine.node.sharding.shard_of(key_of(bucket));
-        match engine.enter(shard).await {
+        match engine.enter(self.sagas.shard_of(bucket)).await {
             Ok(ownership) => {
                 self.shard = Some(OwnedShard::new(engine, ownership));
                 let queue = &self.sagas.queues[usize::from(bucket)];

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use greenroom_protocols_core::saga::SagaOutcome;
 use greenroom_resilience::logging;
 use parking_lot::Mutex;
 
-use super::events::Report;
+use super::events::{Census, Report};
 use super::wire::Denial;
 use crate::handle::SharedEngine;
 use crate::saga::SagasInfo;
@@ -32,10 +32,18 @@ pub(super) struct Statistics {
 struct Gauges {
     running: AtomicUsize,
     waiting: AtomicU64,
+    is_busy: AtomicBool,
     stuck: Mutex<BTreeSet<Arc<str>>>,
 }
 
 impl Statistics {
+    /// See [`Census::is_busy`].
+    pub(super) fn is_busy(&self, bucket: u8) -> bool {
+        self.gauges[usize::from(bucket)]
+            .is_busy
+            .load(Ordering::Relaxed)
+    }
+
     pub(super) fn info(&self) -> SagasInfo {
         let mut info = SagasInfo {
             completed: self.completed.load(Ordering::Relaxed),
@@ -71,9 +79,11 @@ impl Reporter {
         &self.statistics.gauges[usize::from(self.bucket)]
     }
 
-    pub(super) fn set_counts(&self, running: usize, waiting: u64) {
-        self.gauges().running.store(running, Ordering::Relaxed);
-        self.gauges().waiting.store(waiting, Ordering::Relaxed);
+    pub(super) fn set_census(&self, census: Census) {
+        let gauges = self.gauges();
+        gauges.running.store(census.running, Ordering::Relaxed);
+        gauges.waiting.store(census.waiting, Ordering::Relaxed);
+        gauges.is_busy.store(census.is_busy, Ordering::Relaxed);
     }
 
     pub(super) fn report(&self, report: Report) {
@@ -155,7 +165,7 @@ impl Reporter {
 
 impl Drop for Reporter {
     fn drop(&mut self) {
-        self.set_counts(0, 0);
+        self.set_census(Census::default());
         self.gauges().stuck.lock().clear();
     }
 }

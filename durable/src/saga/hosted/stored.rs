@@ -8,14 +8,15 @@
 //! | `SAGA`, ID, `OUTCOME` | [`Outcome`] |
 //! | `SAGA`, ID, `LOG`, number from 0 | [`Entry`] |
 //! | `SAGA`, ID, `FAILURES` | the [`Failures`] by step |
+//! | `SAGA`, ID, `MARK` | the steps whose attempts were held back before a move |
 //! | `RECORDS`, keyspace, index | the record of a step |
 //! | `STEPS`, fingerprint | the [`StoredSteps`](crate::saga::stand_in::StoredSteps) |
 //! | `TRACES`, half of a start hash | the [trace](super::traces) of an ID and an input |
 //!
 //! A takeover reads only the sagas in `RUNNING`, and one scan loads a saga. An unfinished saga also
-//! has a mark, for which entities keep the outcomes of its steps.
+//! has a record under its number, for which entities keep the outcomes of its steps.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -42,6 +43,7 @@ const TRACES: u8 = 6;
 const OUTCOME: u8 = 0;
 const LOG: u8 = 1;
 const FAILURES: u8 = 2;
+const MARK: u8 = 3;
 
 /// The most records in one read.
 pub(super) const PAGE_LEN: usize = 256;
@@ -175,6 +177,7 @@ pub(super) struct StoredSaga {
     pub(super) outcome: Option<Outcome>,
     pub(super) log: Vec<Entry>,
     pub(super) failures: BTreeMap<usize, Failures>,
+    pub(super) mark: BTreeSet<usize>,
 }
 
 /// Builds the keys of one bucket.
@@ -223,6 +226,10 @@ impl Keys {
         self.saga(id, &[FAILURES])
     }
 
+    pub(super) fn mark(self, id: &str) -> Vec<u8> {
+        self.saga(id, &[MARK])
+    }
+
     /// Returns the start of the keys of a log, to which the number of an entry is appended.
     pub(super) fn log(self, id: &str) -> Vec<u8> {
         self.saga(id, &[LOG])
@@ -261,7 +268,7 @@ impl Keys {
 
     /// Returns the keys of all records of the saga `id`.
     pub(super) fn of_saga(self, id: &str) -> Range<Vec<u8>> {
-        self.outcome(id)..successor(&self.failures(id))
+        self.outcome(id)..successor(&self.mark(id))
     }
 
     pub(super) fn decode_saga(
@@ -272,12 +279,15 @@ impl Keys {
         let mut saga = StoredSaga::default();
         let outcome = self.outcome(id);
         let failures = self.failures(id);
+        let mark = self.mark(id);
 
         for (key, value) in records {
             if key == outcome {
                 saga.outcome = Some(decode(&value)?);
             } else if key == failures {
                 saga.failures = decode(&value)?;
+            } else if key == mark {
+                saga.mark = decode(&value)?;
             } else {
                 saga.log.push(decode(&value)?);
             }

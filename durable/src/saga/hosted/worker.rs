@@ -9,11 +9,11 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, poll_immediate};
 use futures::stream::FuturesUnordered;
 use slab::Slab;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::coop::consume_budget;
 
 use super::bucket::{MAX_SLEEP, SagaBucket};
-use super::events::{Caller, CallerId, Effect, Event};
+use super::events::{Caller, CallerId, Effect, Event, Gate};
 use super::reports::Reporter;
 use super::store::BucketStore;
 use super::wire::{Action, Answer, Order, SagaRequest};
@@ -28,6 +28,7 @@ enum Ended {
     Event(Event),
     /// The write with this sequence number is durable, or has failed and is repeated.
     Write(u64, Result<(), Refusal>),
+    GateChanged(watch::Receiver<Gate>),
     /// An attempt has found that the lease is no longer valid.
     LeaseLost,
     /// A query has been answered, or an attempt was interrupted.
@@ -62,10 +63,14 @@ impl BucketWorker {
     }
 
     /// Serves `orders` until this node loses the shard or its lease.
-    pub(super) async fn run(mut self, orders: &mut mpsc::Receiver<Order>) -> Result<!, Refusal> {
+    pub(super) async fn run(
+        mut self,
+        orders: &mut mpsc::Receiver<Order>,
+        gate: watch::Receiver<Gate>,
+    ) -> Result<!, Refusal> {
         let shard = self.store.shard.clone();
         let mut lost = pin!(shard.lost());
-        self.handle(Event::Tick)?;
+        self.follow_gate(gate)?;
 
         loop {
             let mut next_order = pin!(async {
@@ -113,9 +118,19 @@ impl BucketWorker {
                 self.await_first_write();
                 self.store.shard.check_owned()
             }
+            Ended::GateChanged(gate) => self.follow_gate(gate),
             Ended::LeaseLost => Err(not_owned()),
             Ended::Quietly => Ok(()),
         }
+    }
+
+    fn follow_gate(&mut self, mut gate: watch::Receiver<Gate>) -> Result<(), Refusal> {
+        let current = *gate.borrow_and_update();
+        self.jobs.push(Box::pin(async move {
+            gate.changed().await.expect("the host outlives its workers");
+            Ended::GateChanged(gate)
+        }));
+        self.handle(Event::Gate(current))
     }
 
     fn on_order(&mut self, Order { request, reply }: Order) -> Result<(), Refusal> {
@@ -153,7 +168,7 @@ impl BucketWorker {
     fn handle(&mut self, event: Event) -> Result<(), Refusal> {
         let bucket = &mut self.bucket;
         bucket.handle(self.store.moment(), event);
-        self.reporter.set_counts(bucket.running(), bucket.waiting());
+        self.reporter.set_census(bucket.census());
 
         let engine = &self.store.shard.engine;
         let violation =

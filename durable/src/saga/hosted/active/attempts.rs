@@ -32,6 +32,10 @@ const RECORD_OVERHEAD: usize = 32;
 #[derive(Default)]
 pub(in crate::saga::hosted) struct Attempts {
     running: Vec<RunningAttempt>,
+    /// The attempts that wait for the gate, by step.
+    pub(in crate::saga::hosted) held: BTreeMap<usize, Handler>,
+    /// The steps of which the last commit says that no attempt has had an effect.
+    pub(in crate::saga::hosted) mark: BTreeSet<usize>,
     /// The steps of which an earlier attempt may have had an effect.
     pub(super) unknown: BTreeSet<usize>,
     /// By step.
@@ -133,6 +137,15 @@ impl Attempts {
         (take(&mut *writes.lock()), size)
     }
 
+    /// Returns the steps whose execution is held back, and of which no attempt has had an effect.
+    pub(in crate::saga::hosted) fn unattempted(&self) -> BTreeSet<usize> {
+        self.held
+            .iter()
+            .filter(|(step, handler)| **handler == Handler::Execute && !self.unknown.contains(step))
+            .map(|(step, _)| *step)
+            .collect()
+    }
+
     /// Returns the step of each attempt in flight.
     pub(in crate::saga::hosted) fn running_steps(&self) -> impl Iterator<Item = usize> {
         self.running.iter().map(|attempt| attempt.step)
@@ -230,7 +243,7 @@ impl Active {
     }
 
     /// Returns whether the machine waits for the result of an attempt of `handler`.
-    pub(in crate::saga::hosted) fn expects(&self, step: usize, handler: Handler) -> bool {
+    fn expects(&self, step: usize, handler: Handler) -> bool {
         match self.machine.steps()[step] {
             StepState::Executing(_) | StepState::Resolving(_) => {
                 handler.phase() == Phase::Execution

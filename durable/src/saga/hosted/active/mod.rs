@@ -115,7 +115,12 @@ impl Active {
         id: &Arc<str>,
         stored: StoredSaga,
     ) -> Result<Box<Self>, String> {
-        let StoredSaga { log, failures, .. } = stored;
+        let StoredSaga {
+            log,
+            failures,
+            mark,
+            ..
+        } = stored;
         let (started_at, start) = log
             .first()
             .and_then(|entry| Some((entry.time, entry.start.as_ref()?)))
@@ -164,12 +169,16 @@ impl Active {
             saga.append(entry);
         }
 
-        // The start of an attempt is not stored, so the last owner may have made any that was due.
+        // The start of an attempt is not stored, so the last owner may have made any that was due,
+        // unless it has left a mark.
         if saga.is_running() {
             let steps = saga.machine.steps().iter().enumerate();
-            let begun = steps.filter(|(_, state)| matches!(state, StepState::Executing(_)));
+            let begun = steps.filter(|(step, state)| {
+                matches!(state, StepState::Executing(_)) && !mark.contains(step)
+            });
             saga.attempts.unknown = begun.map(|(step, _)| step).collect();
         }
+        saga.attempts.mark = mark;
         Ok(saga)
     }
 

@@ -10,7 +10,7 @@ use crate::sagas::key_of;
 use crate::wire::StepId;
 
 impl SagaBucket {
-    pub(super) fn attempt(&mut self, saga: &mut Active, step: usize, handler: Handler) {
+    pub(super) fn begin_attempt(&mut self, saga: &mut Active, step: usize, handler: Handler) {
         let Place::Running(run) = saga.log.place else {
             return;
         };

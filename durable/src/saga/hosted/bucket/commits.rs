@@ -99,11 +99,11 @@ impl SagaBucket {
             self.relocate(&mut commit, &saga.id, from, place);
         }
 
-        let mark = || EntityKeys(key_of(self.home.keys.bucket)).unfinished_saga(saga.number);
+        let unfinished = || EntityKeys(key_of(self.home.keys.bucket)).unfinished_saga(saga.number);
         if place == Place::Finished {
-            commit.delete(mark());
+            commit.delete(unfinished());
         } else if is_new {
-            commit.put(mark(), Vec::new());
+            commit.put(unfinished(), Vec::new());
         }
 
         if let Some(expiry) = saga.log.obsolete_expiry.take() {
@@ -124,12 +124,22 @@ impl SagaBucket {
 
         // A saga that begins with a wait takes its number without being listed as running.
         self.reserve(&mut commit, saga.number);
-        self.effects.push(Effect::Commit(commit));
-
         let ended_run = match previous {
             Place::Running(run) if place != previous => Some(run),
             _ => None,
         };
+        self.submit(saga, commit, write, ended_run);
+    }
+
+    /// Has `commit` written, and keeps `saga` in memory until then.
+    pub(super) fn submit(
+        &mut self,
+        saga: &mut Active,
+        commit: Commit,
+        write: Option<u64>,
+        ended_run: Option<u64>,
+    ) {
+        self.effects.push(Effect::Commit(commit));
         saga.log.unwritten += 1;
         self.unwritten.push_back(Unwritten {
             id: Arc::clone(&saga.id),
@@ -228,6 +238,9 @@ impl SagaBucket {
         commit.put(key, encode(&saga.outcome(history_until)));
         if saga.attempts.has_stored_failures() {
             commit.delete(self.home.keys.failures(&saga.id));
+        }
+        if !saga.attempts.mark.is_empty() {
+            commit.delete(self.home.keys.mark(&saga.id));
         }
     }
 

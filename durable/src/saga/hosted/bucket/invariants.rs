@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use greenroom_machine::Machine;
 
+use super::drain::is_busy;
 use super::{SagaBucket, Slot};
 use crate::invariant::{Violation, ensure};
 use crate::saga::hosted::active::Active;
@@ -63,6 +64,13 @@ impl SagaBucket {
             "each timer belongs to a saga in memory",
         )?;
         ensure(
+            self.drain
+                .iter()
+                .flatten()
+                .all(|id| matches!(self.slots.get(id), Some(Slot::Active(saga)) if is_busy(saga))),
+            "a drain waits only for attempts and their writes",
+        )?;
+        ensure(
             self.watchers.is_empty() || self.sweep_at.is_some(),
             "a caller is dropped once it has given up",
         )
@@ -92,6 +100,16 @@ impl SagaBucket {
         ensure(
             saga.is_running() || !saga.is_durable(),
             "a saga that has finished or only waits leaves memory once that is durable",
+        )?;
+        ensure(
+            saga.attempts
+                .running_steps()
+                .all(|step| !saga.attempts.mark.contains(&step)),
+            "a step that is marked as held back has no attempt",
+        )?;
+        ensure(
+            saga.attempts.held.is_empty() || self.drain.is_some() || !saga.is_durable(),
+            "an attempt is held back only by the gate or by a write",
         )?;
         ensure(
             saga.waiters.answers.is_empty() || !saga.is_durable(),

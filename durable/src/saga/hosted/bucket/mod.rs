@@ -9,6 +9,7 @@
 
 mod attempts;
 mod commits;
+mod drain;
 mod invariants;
 mod loads;
 mod outputs;
@@ -31,7 +32,7 @@ use self::commits::Unwritten;
 use self::loads::PendingLoad;
 use super::active::Active;
 use super::catalog::Catalog;
-use super::events::{Caller, Effect, Effects, Event, Moment, Report};
+use super::events::{Caller, Census, Effect, Effects, Event, Moment, Report};
 use super::stored::{Head, Keys};
 use crate::saga::Executor;
 use crate::sagas::{BUCKETS, max_value_size};
@@ -79,6 +80,8 @@ pub(super) struct SagaBucket {
     timers: BTreeSet<(Duration, Arc<str>)>,
     /// The commits that are not durable yet, oldest first.
     unwritten: VecDeque<Unwritten>,
+    /// While the gate is held, the sagas whose last attempts have not stored their ends.
+    drain: Option<BTreeSet<Arc<str>>>,
     jitter: SeededRng,
     /// The time of the current transition.
     moment: Moment,
@@ -104,8 +107,8 @@ enum Limit {
 }
 
 impl SagaBucket {
-    /// Creates a bucket that loads the sagas which were running. `seed` is for the jitter of
-    /// retries.
+    /// Creates a bucket that loads the sagas which were running. Its gate is held. `seed` is for
+    /// the jitter of retries.
     pub(super) fn new(home: Home, opened: Opened, moment: Moment, seed: u64) -> Self {
         let Opened {
             catalog,
@@ -128,6 +131,7 @@ impl SagaBucket {
             sweep_at: None,
             timers: BTreeSet::new(),
             unwritten: VecDeque::new(),
+            drain: Some(BTreeSet::new()),
             jitter: SeededRng::new(seed),
             moment,
             effects: Effects::default(),
@@ -145,6 +149,7 @@ impl SagaBucket {
             Event::Loaded(id, loaded) => self.on_loaded(id, loaded),
             Event::Attempted(attempted) => self.on_attempted(attempted),
             Event::Written(count) => self.on_written(count),
+            Event::Gate(gate) => self.on_gate(gate),
             Event::Tick => {}
         }
 
@@ -164,14 +169,12 @@ impl SagaBucket {
         timer.into_iter().chain(self.sweep_at).min()
     }
 
-    /// Returns the number of sagas that are listed as running.
-    pub(super) const fn running(&self) -> usize {
-        self.running
-    }
-
-    /// Returns the number of sagas that only wait.
-    pub(super) const fn waiting(&self) -> u64 {
-        self.head.waiting
+    pub(super) fn census(&self) -> Census {
+        Census {
+            running: self.running,
+            waiting: self.head.waiting,
+            is_busy: self.drain.as_ref().is_none_or(|busy| !busy.is_empty()),
+        }
     }
 
     fn on_time(&mut self, uptime: Duration) {
@@ -221,6 +224,16 @@ impl SagaBucket {
                 None
             }
         }
+    }
+
+    fn put_back(&mut self, saga: Box<Active>) {
+        self.update_drain(&saga);
+        self.slots.insert(Arc::clone(&saga.id), Slot::Active(saga));
+    }
+
+    fn free_slot(&mut self, saga: &Active) {
+        self.update_drain(saga);
+        self.slots.remove(&saga.id);
     }
 
     fn context(&self) -> CommitContext<'_> {

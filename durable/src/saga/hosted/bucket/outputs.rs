@@ -8,7 +8,7 @@ use greenroom_machine::Machine;
 use greenroom_protocols_core::saga::{Output, SagaOutcome, StepState};
 
 use super::commits::is_misplaced;
-use super::{Limit, MAX_SLEEP, SagaBucket, Slot};
+use super::{Limit, MAX_SLEEP, SagaBucket};
 use crate::saga::hosted::active::{Active, Timer};
 use crate::saga::hosted::events::{Effect, Handler, Report};
 use crate::saga::hosted::stored::Place;
@@ -48,6 +48,7 @@ impl SagaBucket {
             self.persist(&mut saga, None, Vec::new());
         }
 
+        self.advance_held(&mut saga);
         if saga.is_durable() {
             self.send_answers(&mut saga);
         }
@@ -55,7 +56,7 @@ impl SagaBucket {
         if saga.is_running() || !saga.is_durable() {
             let timeout = saga.machine.poll_timeout();
             self.set_timer(&mut saga, timeout);
-            self.slots.insert(Arc::clone(&saga.id), Slot::Active(saga));
+            self.put_back(saga);
         } else {
             self.unload(&mut saga);
         }
@@ -73,9 +74,9 @@ impl SagaBucket {
 
     /// Frees the slot of a saga that has finished or only waits, and answers those who await that.
     fn unload(&mut self, saga: &mut Active) {
-        self.slots.remove(&saga.id);
         self.set_timer(saga, None);
         saga.attempts.interrupt(|_| true, &mut self.effects);
+        self.free_slot(saga);
 
         let mut callers = take(&mut saga.waiters.settled);
         let answer = if saga.log.place == Place::Finished {

@@ -15,7 +15,7 @@ use greenroom_protocols_core::saga::{
 
 use super::loads::PendingLoad;
 use super::requests::{check_signal, deny_suspended};
-use super::{Limit, SagaBucket, Slot};
+use super::{Limit, SagaBucket};
 use crate::saga::Aborted;
 use crate::saga::hosted::active::Active;
 use crate::saga::hosted::events::{Caller, Report};
@@ -117,8 +117,7 @@ impl SagaBucket {
             self.send_answers(&mut saga);
 
             if !saga.is_running() {
-                self.slots.remove(&saga.id);
-                return;
+                return self.free_slot(&saga);
             }
             if saga
                 .suspension
@@ -127,11 +126,12 @@ impl SagaBucket {
             {
                 self.clear_stuck(&saga.id);
                 self.suspended -= 1;
+                self.free_slot(&saga);
                 return self.load(saga.id, PendingLoad::of_running());
             }
         }
 
-        self.slots.insert(Arc::clone(&saga.id), Slot::Active(saga));
+        self.put_back(saga);
     }
 }
 
