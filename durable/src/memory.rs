@@ -9,6 +9,7 @@
 //! | Use | Share | At the limit |
 //! | --- | --- | --- |
 //! | States | 1/2 | The least recently used ones are dropped. |
+//! | Running tasks and sagas | Half of that of the states | Tasks wait, and sagas are refused. |
 //! | Calls that have no reply yet | 1/4 | New calls are refused. |
 //! | Writes that are not durable yet | 1/8 | Entities wait before their next command. |
 //! | Bodies of undelivered messages | 1/8 | They are read again when they are sent. |
@@ -44,6 +45,7 @@ pub(crate) struct MemoryBudget {
     pub(crate) store: usize,
     pub(crate) states: Share,
     pub(crate) calls: Share,
+    pub(crate) work: Arc<WorkShare>,
     caches: RwLock<Vec<Weak<dyn Evict>>>,
 }
 
@@ -79,6 +81,72 @@ impl Share {
     }
 }
 
+/// The memory of running tasks and sagas.
+///
+/// Half of it goes to whoever asks first. Each account can always use an equal part of the other
+/// half, so that a slow kind of work cannot hold up the others.
+pub(crate) struct WorkShare {
+    common: Share,
+    accounts: AtomicUsize,
+}
+
+impl WorkShare {
+    pub(crate) fn new(limit: usize) -> Arc<Self> {
+        Arc::new(Self {
+            common: Share::new(limit / 2),
+            accounts: AtomicUsize::new(0),
+        })
+    }
+
+    pub(crate) fn used(&self) -> usize {
+        self.common.used()
+    }
+
+    pub(crate) fn open_account(self: &Arc<Self>) -> WorkAccount {
+        self.accounts.fetch_add(1, Ordering::Relaxed);
+        WorkAccount {
+            share: Arc::clone(self),
+            used: 0,
+        }
+    }
+}
+
+/// The memory of one kind of task, or of one bucket of sagas. Dropping it frees that.
+pub(crate) struct WorkAccount {
+    share: Arc<WorkShare>,
+    used: usize,
+}
+
+impl WorkAccount {
+    pub(crate) const fn used(&self) -> usize {
+        self.used
+    }
+
+    /// Notes that something which took `before` bytes now takes `after`.
+    pub(crate) fn resize(&mut self, before: usize, after: usize) {
+        self.used = self.used + after - before;
+        self.share.common.resize(before, after);
+    }
+
+    /// Returns the bytes that are left if the limits are multiplied by `factor`. An account without
+    /// room has work of its own, so it need not learn when another one frees memory.
+    pub(crate) fn room(&self, factor: usize) -> usize {
+        let common = &self.share.common;
+        let limit = common.limit.saturating_mul(factor);
+        let own_limit = (limit / self.share.accounts.load(Ordering::Relaxed)).max(1);
+
+        let own_room = own_limit.saturating_sub(self.used);
+        own_room.max(limit.saturating_sub(common.used()))
+    }
+}
+
+impl Drop for WorkAccount {
+    fn drop(&mut self) {
+        self.resize(self.used, 0);
+        self.share.accounts.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
 impl MemoryBudget {
     /// Divides `total` bytes, of which the store asks for `store`.
     pub(crate) fn new(total: usize, store: usize) -> Self {
@@ -98,6 +166,7 @@ impl MemoryBudget {
             store,
             states: Share::new(rest / 2),
             calls: Share::new(rest / 4),
+            work: WorkShare::new(rest / 4),
             caches: RwLock::default(),
         }
     }
@@ -121,7 +190,7 @@ impl MemoryBudget {
 
     /// Drops the least recently used states of all types until the others fit.
     pub(crate) fn evict_states(&self) {
-        while self.states.used() > self.states.limit {
+        while self.states.used() + self.work.used() > self.states.limit {
             let Some(cache) = self.cache_with_oldest_state() else {
                 return;
             };

@@ -45,6 +45,7 @@ use crate::cursor::table::ProjectionTable;
 use crate::delivery::dispatcher::MessageDispatcher;
 use crate::delivery::queues::ShardQueues;
 use crate::effects::Effects;
+use crate::memory::WorkShare;
 use crate::shard::context::{CommitContext, MessageIds};
 use crate::shard::settings::Settings;
 use crate::shard::state::Ownership;
@@ -74,6 +75,7 @@ impl Engine {
         settings: &Arc<Settings>,
         ids: &Arc<MessageIds>,
         task_kinds: &[TaskKind],
+        memory: &Arc<WorkShare>,
         seed: u64,
     ) -> Self {
         let Settings {
@@ -90,7 +92,7 @@ impl Engine {
             shards: ShardTable::new(Arc::clone(name), partitions, *can_pipeline),
             dispatcher: MessageDispatcher::new(config.clone(), partitions, seed),
             queues: ShardQueues::new(partitions),
-            tasks: TaskTable::new(task_kinds, config.max_running_tasks),
+            tasks: TaskTable::new(task_kinds, config.max_running_tasks, memory),
             projections: ProjectionTable::new(!seed),
             counters: Counters::default(),
             latest_outcome: None,

@@ -156,12 +156,9 @@ impl Engine {
             // A suspect must get its turn first.
             if let TaskChange::Stored(task) = change
                 && !task.is_suspect()
-                && self.tasks.try_take_slot(
-                    ownership,
-                    task.summary.queue_key(),
-                    now.wall,
-                    partitions,
-                )
+                && self
+                    .tasks
+                    .try_take_slot(ownership, task, now.wall, partitions)
             {
                 begun.push(Arc::clone(task));
             }
@@ -178,11 +175,11 @@ impl Engine {
         &mut self,
         now: Now,
         ownership: Ownership,
-        task: &TaskSummary,
+        task: &StoredTask,
     ) -> Option<Beginning> {
         self.clear_task(ownership, task, |this| {
             let mut commit = Commit::default();
-            commit.begin_attempt(task);
+            commit.begin_attempt(&task.summary);
 
             let sequence = this.add_to_write(now, ownership, commit);
             Beginning::AfterWrite(sequence.expect("only an owned shard clears an attempt"))
@@ -193,7 +190,7 @@ impl Engine {
     pub(crate) fn postpone_attempt(
         &mut self,
         ownership: Ownership,
-        task: &TaskSummary,
+        task: &StoredTask,
     ) -> Option<Beginning> {
         self.clear_task(ownership, task, |_| Beginning::Postponed)
     }
@@ -201,15 +198,16 @@ impl Engine {
     fn clear_task(
         &mut self,
         ownership: Ownership,
-        task: &TaskSummary,
+        task: &StoredTask,
         begin: impl FnOnce(&mut Self) -> Beginning,
     ) -> Option<Beginning> {
-        match self.tasks.clear(ownership, task.position) {
+        match self.tasks.clear(ownership, task.summary.position) {
             Clearance::Attempt => Some(begin(self)),
             Clearance::EndInherited => Some(Beginning::Inherited),
             Clearance::Denied => {
-                self.tasks.end_attempt(&task.kind, &task.key);
-                self.tasks.free_slot(&task.kind, &task.key);
+                self.tasks
+                    .end_attempt(&task.summary.kind, &task.summary.key);
+                self.tasks.free_slot(task);
                 None
             }
         }
@@ -249,9 +247,9 @@ impl Engine {
     }
 
     /// Frees the slot of an attempt of `task`, once its end is durable or its shard is lost.
-    pub(crate) fn on_attempt_stored(&mut self, ownership: Ownership, task: &TaskSummary) {
+    pub(crate) fn on_attempt_stored(&mut self, ownership: Ownership, task: &StoredTask) {
         self.tasks.finish(ownership);
-        self.tasks.free_slot(&task.kind, &task.key);
+        self.tasks.free_slot(task);
     }
 
     /// Returns what each limited kind holds, and what the first `max_keys` of its keys want.

@@ -67,7 +67,13 @@ impl SharedEngine {
     ) -> Arc<Self> {
         let settings = Arc::new(Settings::new(name, config, &*node.store, &node.partitions));
         let ids = Arc::default();
-        let engine = Engine::new(&settings, &ids, task_kinds, node.system.random());
+        let engine = Engine::new(
+            &settings,
+            &ids,
+            task_kinds,
+            &node.memory.work,
+            node.system.random(),
+        );
 
         Arc::new_cyclic(|this| Self {
             engine: Mutex::new(engine),

@@ -23,6 +23,7 @@ impl EntityRuntime {
         let sum = |size: fn(&Engine) -> usize| engines.iter().map(|engine| engine.read(size)).sum();
         let parts = [
             ("states", memory.states.used()),
+            ("work", memory.work.used()),
             ("calls", memory.calls.used()),
             ("writes", sum(Engine::unwritten_size)),
             ("messages", sum(Engine::message_size)),

@@ -132,6 +132,15 @@ pub(crate) struct StoredTask {
 }
 
 impl StoredTask {
+    /// Returns the bytes that it takes during an attempt, which has a decoded copy of the arguments.
+    pub(crate) fn running_size(&self) -> usize {
+        let callback = self
+            .callback
+            .as_ref()
+            .map_or(0, |callback| callback.command.len());
+        size_of::<Self>() + 2 * self.payload.len() + callback
+    }
+
     /// Returns the message that passes `result` to the task's handler, if it has one.
     pub(crate) fn outcome(&self, result: Result<Bytes, TaskError>) -> Option<Body> {
         let callback = self.callback.as_ref()?;

@@ -7,6 +7,9 @@
 //! for the key's oldest lane, and only then is the task read. A new task that finds a free slot
 //! needs no read, and the write that stores it also stores that its attempt begins.
 //!
+//! A kind also has no free slot once its tasks have used up their memory. One that is being read
+//! counts like the largest of the recent ones.
+//!
 //! A shard that is *held* starts no attempt, because it is about to move or the cluster is paused.
 //! It has no lanes then, and they are sought again afterward.
 
@@ -19,6 +22,7 @@ use futures::future::{AbortHandle, AbortRegistration};
 use crate::attempt::TaskKind;
 use crate::effects::{Action, Effects};
 use crate::invariant::{Violation, ensure};
+use crate::memory::{WorkAccount, WorkShare};
 use crate::shard::commit::Progress;
 use crate::shard::state::Ownership;
 use crate::store::records::Position;
@@ -28,6 +32,12 @@ use crate::wire::{Demand, Permit};
 
 /// The most tasks that one read of a lane starts.
 const MAX_READ_LEN: usize = 64;
+
+/// The memory that a task is taken to need until one of its kind has been seen.
+const UNKNOWN_SIZE: usize = 2 << 20;
+
+/// Each task makes the size of an earlier, larger one count less by this fraction.
+const SIZE_DECAY_DIVISOR: usize = 16;
 
 pub(crate) struct TaskTable {
     kinds: BTreeMap<&'static str, KindQueue>,
@@ -179,6 +189,11 @@ pub(crate) struct KindQueue {
     next_turn: u64,
     /// A slot is taken from the read of a task until the end of its attempt is durable.
     pub(crate) slots: usize,
+    /// The slots whose tasks are being read.
+    reading: usize,
+    /// The memory of the tasks in the other slots.
+    memory: WorkAccount,
+    recent_size: Option<usize>,
     /// The limiter's permits, by key. One is returned as soon as its attempt ends.
     permits: BTreeMap<Arc<str>, usize>,
     /// The slots whose attempts have ended, by key, if keys have a limit.
@@ -244,10 +259,29 @@ impl KindQueue {
             .map(|(_, key)| key)
     }
 
+    fn free_slots(&self, max_running: usize) -> usize {
+        let size = self.recent_size.unwrap_or(UNKNOWN_SIZE);
+        let affordable = self
+            .memory
+            .room(1)
+            .div_ceil(size)
+            .saturating_sub(self.reading);
+        max_running.saturating_sub(self.slots).min(affordable)
+    }
+
+    /// Counts the memory of a task that has got its slot.
+    fn add_size(&mut self, task: &StoredTask) {
+        let size = task.running_size();
+        self.memory.resize(0, size);
+
+        let recent = self.recent_size.unwrap_or(size);
+        self.recent_size = Some(size.max(recent - recent / SIZE_DECAY_DIVISOR));
+    }
+
     /// Returns whether a new task that is due can take a slot without a permit or a turn.
     fn has_spare_slot(&self, max_running: usize, now: WallTime) -> bool {
         let has_waiting = self.ready_keys(now).next().is_some();
-        self.slots < max_running && !has_waiting && !self.kind.is_limited()
+        self.free_slots(max_running) > 0 && !has_waiting && !self.kind.is_limited()
     }
 
     fn add_waiting(&mut self, shard: u32, task: TaskKey<'_>, count: usize, now: WallTime) {
@@ -318,6 +352,7 @@ impl KindQueue {
             lane.waiting -= 1;
             lane.slots += 1;
             self.slots += 1;
+            self.reading += 1;
             if self.kind.is_limited() {
                 *self.permits.entry(Arc::clone(key)).or_default() += 1;
             }
@@ -358,7 +393,7 @@ impl KindQueue {
         Demand {
             max_concurrent,
             max_per_key,
-            room: max_running - self.slots,
+            room: self.free_slots(max_running),
             held: self.permits.clone(),
             wanted: wanted.collect(),
         }
@@ -367,13 +402,16 @@ impl KindQueue {
 
 // The shards and their stored tasks.
 impl TaskTable {
-    pub(crate) fn new(kinds: &[TaskKind], max_running: usize) -> Self {
+    pub(crate) fn new(kinds: &[TaskKind], max_running: usize, memory: &Arc<WorkShare>) -> Self {
         let queue = |kind: &TaskKind| KindQueue {
             kind: kind.clone(),
             keys: BTreeMap::new(),
             turns: BTreeMap::new(),
             next_turn: 0,
             slots: 0,
+            reading: 0,
+            memory: memory.open_account(),
+            recent_size: None,
             permits: BTreeMap::new(),
             ending: BTreeMap::new(),
             counters: TaskCounters::default(),
@@ -541,10 +579,11 @@ impl TaskTable {
     pub(crate) fn try_take_slot(
         &mut self,
         ownership: Ownership,
-        task: TaskKey<'_>,
+        stored: &StoredTask,
         now: WallTime,
         partitions: usize,
     ) -> bool {
+        let task = stored.summary.queue_key();
         let max_slots = self.max_running / partitions.min(2);
         let shard = self.shard(ownership);
         if task.position.due() > now || !shard.is_some_and(|shard| shard.can_start(task.position)) {
@@ -554,6 +593,7 @@ impl TaskTable {
         match self.kinds.get_mut(task.kind) {
             Some(queue) if queue.has_spare_slot(max_slots, now) => {
                 queue.slots += 1;
+                queue.add_size(stored);
                 true
             }
             _ => false,
@@ -597,6 +637,7 @@ impl TaskTable {
         let is_due = key.position.due() <= now;
         if is_due && queue.has_spare_slot(self.max_running, now) {
             queue.slots += 1;
+            queue.add_size(&task);
             self.jobs.push(tasks.start(task));
         } else {
             queue.add_waiting(shard, key, usize::from(is_due), now);
@@ -692,7 +733,7 @@ impl TaskTable {
                 continue;
             }
 
-            while queue.slots < self.max_running {
+            while queue.free_slots(self.max_running) > 0 {
                 let Some(key) = queue.ready_keys(now).next().cloned() else {
                     break;
                 };
@@ -710,7 +751,7 @@ impl TaskTable {
     pub(crate) fn use_permits(&mut self, permits: &[Permit], now: WallTime) {
         for Permit { kind, key } in permits {
             if let Some(queue) = self.kinds.get_mut(&**kind)
-                && queue.slots < self.max_running
+                && queue.free_slots(self.max_running) > 0
             {
                 queue.take_turn(key, now);
             }
@@ -734,9 +775,13 @@ impl TaskTable {
     }
 
     /// Frees the slot of an attempt whose end is stored.
-    pub(crate) fn free_slot(&mut self, kind: &str, key: &str) {
-        let queue = self.kinds.get_mut(kind).expect("the kinds do not change");
-        subtract(&mut queue.ending, key, 1);
+    pub(crate) fn free_slot(&mut self, task: &StoredTask) {
+        let queue = self
+            .kinds
+            .get_mut(&*task.summary.kind)
+            .expect("the kinds do not change");
+        subtract(&mut queue.ending, &task.summary.key, 1);
+        queue.memory.resize(task.running_size(), 0);
         queue.slots -= 1;
 
         // Only a waiting task or the limiter has a use for the slot.
@@ -784,6 +829,7 @@ impl TaskTable {
             .get_mut(read.kind)
             .expect("the kinds do not change");
         let mut unused = read.slots;
+        queue.reading -= read.slots;
 
         let shard = self.shards.get_mut(&read.ownership.shard);
         if let Some(shard) = shard.filter(|shard| shard.ownership == read.ownership) {
@@ -791,7 +837,11 @@ impl TaskTable {
             let rest = rest.filter(|_| shard.is_active);
 
             let is_due = |task: &StoredTask| task.summary.position.due() <= now;
-            while let Some(task) = tasks.pop_front_if(|task| unused > 0 && is_due(task)) {
+            while unused > 0
+                && queue.memory.room(1) > 0
+                && let Some(task) = tasks.pop_front_if(|task| is_due(task))
+            {
+                queue.add_size(&task);
                 self.jobs.push(shard.start(Arc::new(task)));
                 unused -= 1;
             }
@@ -880,6 +930,12 @@ impl TaskTable {
             ensure(
                 queue.slots <= self.max_running,
                 "a kind of task has at most `max_running_tasks` slots",
+            )?;
+
+            ensure(
+                queue.reading <= queue.slots
+                    && (queue.reading == queue.slots) == (queue.memory.used() == 0),
+                "exactly the tasks that have slots and have been read take memory",
             )?;
 
             let held = queue.permits.values().chain(queue.ending.values());

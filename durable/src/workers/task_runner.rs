@@ -373,8 +373,8 @@ impl TaskRunner {
         let ownership = shard.ownership;
         let beginning = job.begun_in.map(Beginning::AfterWrite).or_else(|| {
             self.engine.update(|engine| match turn {
-                None | Some(Ok(_)) => engine.begin_attempt(now, ownership, summary),
-                Some(Err(_)) => engine.postpone_attempt(ownership, summary),
+                None | Some(Ok(_)) => engine.begin_attempt(now, ownership, &task),
+                Some(Err(_)) => engine.postpone_attempt(ownership, &task),
             })
         });
 
@@ -422,7 +422,7 @@ impl TaskRunner {
         }
         self.store_end(&shard, Arc::new(end)).await;
         self.engine
-            .update(|engine| engine.on_attempt_stored(ownership, summary));
+            .update(|engine| engine.on_attempt_stored(ownership, &task));
     }
 
     /// Returns `task`, of which an attempt has succeeded that began at `start`. A cluster that was

@@ -24,6 +24,7 @@ use crate::attempt::TaskKind;
 use crate::config::DurableConfig;
 use crate::cursor::rounds::RoundConfig;
 use crate::effects::{Action, Effects, Wakeup};
+use crate::memory::WorkShare;
 use crate::partitions::Partitions;
 use crate::shard::queue::PROJECTION_KEY_PREFIX;
 use crate::shard::settings::Settings;
@@ -82,7 +83,13 @@ impl Run {
 
         let mut run = Self {
             rng: SeededRng::new(!seed),
-            engine: Engine::new(&Arc::new(settings), &Arc::default(), &kinds, seed),
+            engine: Engine::new(
+                &Arc::new(settings),
+                &Arc::default(),
+                &kinds,
+                &WorkShare::new(work_memory),
+                seed,
+            ),
             model: Model::default(),
             time: START,
             epochs: vec![Some(1); SHARDS as usize],

@@ -287,7 +287,7 @@ impl Run {
         let summary = &task.summary;
         let was_begun = self.exists(ownership, &summary.attempt_key());
         let Some(beginning) =
-            self.update(|engine, now| engine.begin_attempt(now, ownership, summary))
+            self.update(|engine, now| engine.begin_attempt(now, ownership, &task))
         else {
             return self.coverage.add("denied attempt", 1);
         };
@@ -452,7 +452,7 @@ impl Run {
                 stop,
             } => self.end_attempt(ownership, task, &stop),
             Io::AttemptEnd(ownership, task) => {
-                self.update(|engine, _| engine.on_attempt_stored(ownership, &task.summary));
+                self.update(|engine, _| engine.on_attempt_stored(ownership, &task));
             }
             Io::Round(partition, part) => self.end_round(partition, *part),
         }

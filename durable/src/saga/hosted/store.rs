@@ -77,6 +77,7 @@ impl BucketStore {
             ownership: shard.ownership,
             settings: Arc::clone(&engine.settings),
             ids: Arc::clone(&engine.ids),
+            memory: engine.node.memory.work.open_account(),
         };
         let opened = Opened {
             catalog: Arc::clone(&catalog),

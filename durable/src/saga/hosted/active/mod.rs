@@ -24,6 +24,9 @@ use super::wire::{Answer, Starter};
 use crate::saga::{Aborted, AnyDefinition, Outputs, SagaInput};
 use crate::wall_time::WallTime;
 
+/// The memory of a running saga besides its values: its machine, its indexes and an attempt.
+const BASE_SIZE: usize = 2 << 10;
+
 pub(super) struct Active {
     pub(super) id: Arc<str>,
     /// The number in its idempotency keys, which is also that of its first run.
@@ -47,6 +50,8 @@ pub(super) struct Active {
     pub(super) attempts: Attempts,
     pub(super) waiters: Waiters,
     pub(super) timer: Option<Timer>,
+    /// Its [size](Self::size), as the memory budget knows it.
+    pub(super) counted_size: usize,
 }
 
 /// The callers that wait for a saga in memory.
@@ -105,6 +110,7 @@ impl Active {
             attempts: Attempts::default(),
             waiters: Waiters::default(),
             timer: None,
+            counted_size: 0,
         })
     }
 
@@ -194,6 +200,21 @@ impl Active {
 
     pub(super) fn handle(&mut self, input: Input<Bytes>) {
         self.machine.handle(self.age, input);
+    }
+
+    /// Returns the bytes that count toward the memory budget. Each value is there twice: encoded,
+    /// and decoded for the steps. A suspended saga counts nothing, because it never makes room.
+    pub(super) fn size(&self) -> usize {
+        if self.suspension.is_some() {
+            return 0;
+        }
+
+        let outputs: usize = self
+            .outputs
+            .values()
+            .map(|output| output.record.len())
+            .sum();
+        BASE_SIZE + 2 * (self.input.record.len() + outputs)
     }
 
     /// Returns whether its last commit lists the saga as running.

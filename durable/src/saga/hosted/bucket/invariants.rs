@@ -20,7 +20,10 @@ impl SagaBucket {
             *unwritten.entry(&commit.id).or_default() += 1;
         }
 
-        let (mut running, mut suspended, mut timers) = (0, 0, 0);
+        let mut running = 0;
+        let mut suspended = 0;
+        let mut timers = 0;
+        let mut size = 0;
         for (id, slot) in &self.slots {
             let (is_running, is_suspended) = match slot {
                 Slot::Loading(pending) => (pending.is_running, false),
@@ -34,6 +37,7 @@ impl SagaBucket {
                     )?;
                     self.check_saga(saga)?;
 
+                    size += saga.size();
                     timers += usize::from(saga.timer.is_some());
                     (saga.is_running(), saga.suspension.is_some())
                 }
@@ -62,6 +66,10 @@ impl SagaBucket {
         ensure(
             timers == self.timers.len(),
             "each timer belongs to a saga in memory",
+        )?;
+        ensure(
+            size == self.home.memory.used(),
+            "exactly the sagas in memory count toward the budget",
         )?;
         ensure(
             self.drain

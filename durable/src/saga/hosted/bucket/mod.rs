@@ -34,6 +34,7 @@ use super::active::Active;
 use super::catalog::Catalog;
 use super::events::{Caller, Census, Effect, Effects, Event, Moment, Report};
 use super::stored::{Head, Keys};
+use crate::memory::WorkAccount;
 use crate::saga::Executor;
 use crate::sagas::{BUCKETS, max_value_size};
 use crate::shard::context::{CommitContext, MessageIds};
@@ -43,12 +44,13 @@ use crate::shard::state::Ownership;
 /// The longest time until a timer or a deadline, which keeps instants from overflowing.
 pub(super) const MAX_SLEEP: Duration = Duration::from_hours(24);
 
-/// Where a bucket is stored.
+/// Where a bucket is stored, and what it may keep in memory.
 pub(super) struct Home {
     pub(super) keys: Keys,
     pub(super) ownership: Ownership,
     pub(super) settings: Arc<Settings>,
     pub(super) ids: Arc<MessageIds>,
+    pub(super) memory: WorkAccount,
 }
 
 /// What a bucket begins with, once its new epoch is durable.
@@ -97,13 +99,22 @@ enum Slot {
     Unusable(String),
 }
 
-/// A limit of the sagas in memory, relative to `max_running`.
+/// A limit of the sagas in memory, relative to `max_running` and to the memory budget.
 #[derive(Clone, Copy)]
 enum Limit {
     /// The limit up to which new sagas are started.
     New,
     /// Twice that, for sagas that exist already.
     Existing,
+}
+
+impl Limit {
+    const fn factor(self) -> usize {
+        match self {
+            Self::New => 1,
+            Self::Existing => 2,
+        }
+    }
 }
 
 impl SagaBucket {
@@ -226,12 +237,17 @@ impl SagaBucket {
         }
     }
 
-    fn put_back(&mut self, saga: Box<Active>) {
+    fn put_back(&mut self, mut saga: Box<Active>) {
+        let size = saga.size();
+        self.home
+            .memory
+            .resize(replace(&mut saga.counted_size, size), size);
         self.update_drain(&saga);
         self.slots.insert(Arc::clone(&saga.id), Slot::Active(saga));
     }
 
     fn free_slot(&mut self, saga: &Active) {
+        self.home.memory.resize(saga.counted_size, 0);
         self.update_drain(saga);
         self.slots.remove(&saga.id);
     }
@@ -253,17 +269,15 @@ impl SagaBucket {
     /// Returns this bucket's share of `limit`.
     fn share_of(&self, limit: Limit) -> usize {
         let max_running = self.catalog.current().config.max_running;
-        let share = max_running.div_ceil(BUCKETS.into());
-
-        match limit {
-            Limit::New => share,
-            Limit::Existing => share.saturating_mul(2),
-        }
+        max_running
+            .div_ceil(BUCKETS.into())
+            .saturating_mul(limit.factor())
     }
 
     /// Suspended sagas have a limit of their own, because they never make room.
     fn has_room(&self, limit: Limit) -> bool {
         self.running - self.suspended < self.share_of(limit)
+            && self.home.memory.room(limit.factor()) > 0
     }
 
     /// Notes that the saga `id` needs an operator, and returns whether that is new.
