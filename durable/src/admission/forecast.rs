@@ -32,7 +32,7 @@ const MIN_SHARE: f64 = 0.25;
 
 /// What is known about a queue since it was last empty. Each `now` is an uptime.
 #[derive(Debug)]
-pub(super) struct Forecast {
+pub(crate) struct Forecast {
     codel: Codel,
     sample_start: Duration,
     /// The calls that have been served in the current sample.
@@ -47,7 +47,7 @@ pub(super) struct Forecast {
 }
 
 impl Forecast {
-    pub(super) fn new(now: Duration) -> Self {
+    pub(crate) fn new(now: Duration) -> Self {
         Self {
             codel: Codel::new(STANDING_QUEUE),
             sample_start: now,
@@ -60,12 +60,12 @@ impl Forecast {
         }
     }
 
-    pub(super) fn is_standing(&self) -> bool {
+    pub(crate) fn is_standing(&self) -> bool {
         self.codel.is_overloaded()
     }
 
     /// Notes that a call has been served, and that `len` others remain.
-    pub(super) fn on_served(&mut self, now: Duration, len: usize) {
+    pub(crate) fn on_served(&mut self, now: Duration, len: usize) {
         self.sample_count += 1;
         let elapsed = now.saturating_sub(self.sample_start);
         if elapsed < SAMPLE_INTERVAL {
@@ -90,14 +90,14 @@ impl Forecast {
     }
 
     /// Returns the time in which `count` calls are served. There must have been a sample.
-    pub(super) fn time_for(&self, count: usize) -> Duration {
+    pub(crate) fn time_for(&self, count: usize) -> Duration {
         debug_assert!(self.served > 0.0, "each sample ends with a served call");
         Duration::from_secs_f64(self.seconds / self.served * count as f64)
     }
 
     /// Decides on a call that would be served as number `position`, and can wait for `patience`.
     /// The error is the wait that it would have had.
-    pub(super) fn admit(
+    pub(crate) fn admit(
         &mut self,
         now: Duration,
         position: usize,

@@ -23,9 +23,11 @@ mod mailbox;
 mod table;
 mod window;
 
+pub(crate) use forecast::Forecast;
 pub(crate) use table::{
     AdmissionTable, Arrival, Decision, End, LaneId, Overload, Slot, Ticket, Wakeups,
 };
+pub(crate) use window::{PROBE_DELAY, Round, Window};
 
 #[cfg(test)]
 mod tests;

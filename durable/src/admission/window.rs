@@ -29,12 +29,15 @@ const MIN_SIZE_FOR_CPU: usize = 128;
 /// The time without a probe after which the size is halved. The next burst may be of other calls.
 const HALF_LIFE: Duration = Duration::from_secs(2);
 
+/// The time before each probe, in which the calls that have just got their places are sent.
+pub(crate) const PROBE_DELAY: Duration = Duration::from_millis(1);
+
 /// The number of probes that had begun when a call was sent.
-pub(super) type Round = u64;
+pub(crate) type Round = u64;
 
 /// Each `now` is an uptime.
 #[derive(Debug)]
-pub(super) struct Window {
+pub(crate) struct Window {
     size: usize,
     resized_at: Duration,
     /// The calls that have a place, but whose tasks have not run yet.
@@ -61,7 +64,7 @@ enum Phase {
 }
 
 impl Window {
-    pub(super) const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self {
             size: MIN_SIZE,
             resized_at: Duration::ZERO,
@@ -76,22 +79,31 @@ impl Window {
         }
     }
 
-    pub(super) const fn has_room(&self) -> bool {
-        self.reserved + self.unprobed + self.probed < self.size
+    pub(crate) const fn size(&self) -> usize {
+        self.size
+    }
+
+    /// Returns the number of places that are taken.
+    pub(crate) const fn len(&self) -> usize {
+        self.reserved + self.unprobed + self.probed
+    }
+
+    pub(crate) const fn has_room(&self) -> bool {
+        self.len() < self.size
     }
 
     /// Returns whether a larger window would no longer let more calls finish.
-    pub(super) fn is_steady(&self) -> bool {
+    pub(crate) fn is_steady(&self) -> bool {
         self.phase == Phase::Steady
     }
 
     /// Returns whether the window has not been full or shrunk for a while.
-    pub(super) fn is_stale(&self, now: Duration) -> bool {
+    pub(crate) fn is_stale(&self, now: Duration) -> bool {
         now.saturating_sub(self.resized_at) >= HALF_LIFE
     }
 
     /// Shrinks a window that has not been full for a while.
-    pub(super) fn decay(&mut self, now: Duration) {
+    pub(crate) fn decay(&mut self, now: Duration) {
         if !self.is_stale(now) {
             return;
         }
@@ -103,31 +115,31 @@ impl Window {
         self.phase = Phase::SlowStart;
     }
 
-    pub(super) const fn reserved(&self) -> usize {
+    pub(crate) const fn reserved(&self) -> usize {
         self.reserved
     }
 
-    pub(super) const fn reserve(&mut self) {
+    pub(crate) const fn reserve(&mut self) {
         self.reserved += 1;
     }
 
-    pub(super) const fn cancel_reservation(&mut self) {
+    pub(crate) const fn cancel_reservation(&mut self) {
         self.reserved -= 1;
     }
 
     /// Notes that a caller has run `delay` after it was woken.
-    pub(super) fn on_scheduled(&mut self, delay: Duration) {
+    pub(crate) fn on_scheduled(&mut self, delay: Duration) {
         self.scheduling_delay = self.scheduling_delay.max(delay);
     }
 
     /// Gives a place to a call that is being sent.
-    pub(super) const fn send(&mut self) -> Round {
+    pub(crate) const fn send(&mut self) -> Round {
         self.unprobed += 1;
         self.round
     }
 
     /// Frees the place of a call that was sent in `round`, unless a probe has done so.
-    pub(super) const fn release(&mut self, round: Round) {
+    pub(crate) const fn release(&mut self, round: Round) {
         if round == self.round {
             self.unprobed -= 1;
         } else if round >= self.first_counted_round {
@@ -135,13 +147,13 @@ impl Window {
         }
     }
 
-    pub(super) const fn begin_probe(&mut self) {
+    pub(crate) const fn begin_probe(&mut self) {
         self.probed += self.unprobed;
         self.unprobed = 0;
         self.round += 1;
     }
 
-    pub(super) fn on_probe_answered(&mut self, now: Duration, latency: Duration) {
+    pub(crate) fn on_probe_answered(&mut self, now: Duration, latency: Duration) {
         self.end_probe();
 
         // The smallest window adds little, so the store or the network itself has become slower.
@@ -175,7 +187,7 @@ impl Window {
     }
 
     /// Lets a few more calls try, because only some shards may be unavailable.
-    pub(super) const fn on_probe_failed(&mut self) {
+    pub(crate) const fn on_probe_failed(&mut self) {
         self.end_probe();
         self.size = MIN_SIZE;
         self.phase = Phase::SlowStart;

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::marker::PhantomData;
+use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -10,10 +11,12 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use greenroom::SpawnError;
 use greenroom::codec::{self, CodecError, Stored};
+use greenroom_protocols::host::Retry;
 use greenroom_protocols::internal::{Sample, Statistics};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use smol_str::SmolStr;
+use tokio::time::sleep;
 
 use crate::config::DurableConfig;
 use crate::entity::context::EntityContext;
@@ -24,7 +27,7 @@ use crate::error::CommandError;
 use crate::runtime::EntityRuntime;
 use crate::runtime::gate::Demand;
 use crate::runtime::registered::MigrateReply;
-use crate::runtime::resend::{Attempt, Target};
+use crate::runtime::resend::{Attempt, Target, Waiting};
 use crate::sagas::check_size;
 use crate::store::records::{StepOutcome, decode};
 use crate::wall_time::millis;
@@ -35,6 +38,10 @@ use crate::wire::{
 
 /// With the key of an entity, it fits into a key of the store.
 const MAX_REQUEST_ID_LEN: usize = 256;
+
+/// The delays before the request of a step is repeated that its entity had no room for.
+const OVERLOAD_DELAYS: RangeInclusive<Duration> =
+    Duration::from_millis(50)..=Duration::from_secs(1);
 
 /// A handle to all durable entities of type `E`, on whichever node they run. Cheap to clone.
 pub struct DurableEntities<E> {
@@ -66,7 +73,6 @@ pub struct Call<R> {
 }
 
 /// The call of a saga's step.
-#[derive(Clone)]
 pub(crate) struct StepCall {
     /// `None` if the call has been polled.
     unsent: Option<Unsent>,
@@ -264,10 +270,15 @@ impl StepCall {
         payload.cloned().unwrap_or_default()
     }
 
-    /// Asks for `action`, and returns the outcome that the step then has.
-    pub(crate) async fn send(self, action: StepAction) -> Result<StepOutcome, CommandError> {
+    /// Asks for `action`, and returns the outcome that the step then has. It waits for as long as
+    /// the entity is busy, but for at most `patience` if its node or its store does not work.
+    pub(crate) async fn send(
+        self,
+        action: StepAction,
+        patience: Duration,
+    ) -> Result<StepOutcome, CommandError> {
         let polled = || CodecError::new("the call of a step must not be awaited");
-        let unsent = self
+        let mut unsent = self
             .unsent
             .ok_or_else(polled)
             .map_err(CommandError::Invalid)?;
@@ -279,7 +290,8 @@ impl StepCall {
 
         let migrate_reply = unsent.migrate_reply;
         let identity = Identity::Step(self.step, action);
-        let (payload, outcome) = unsent.send_as(Some(identity)).await?;
+        unsent.timeout = unsent.timeout.min(patience);
+        let (payload, outcome) = unsent.send_in_turn(identity).await?;
 
         let outcome = match decode(&outcome) {
             Ok(StepOutcome::Done(reply)) => migrate_reply(&payload, reply).map(StepOutcome::Done),
@@ -303,17 +315,39 @@ impl Unsent {
         })
     }
 
+    /// Like [`send_as`](Self::send_as), once the step has its turn, and until there is room for it.
+    async fn send_in_turn(self, step: Identity) -> Result<(Bytes, Bytes), CommandError> {
+        let (Some(runtime), Ok(key)) = (&self.target.runtime, &self.target.key) else {
+            return self.send_as(Some(step)).await;
+        };
+
+        let turn = runtime.step_queues().enter(self.entity_type, key).await;
+        let mut retry = Retry::new(OVERLOAD_DELAYS, runtime.system());
+        loop {
+            // An operator may have paused the work during the wait.
+            runtime.sharding().resumed().await;
+
+            match self.clone().send_as(Some(step.clone())).await {
+                Err(CommandError::Overloaded { retry_after, .. }) => {
+                    sleep(retry.next_delay().saturating_add(retry_after)).await;
+                }
+                response => return response.inspect(|_| turn.finish()),
+            }
+        }
+    }
+
     /// Returns the payload and the response. Without an `identity`, the call has a generated one.
     async fn send_as(self, identity: Option<Identity>) -> Result<(Bytes, Bytes), CommandError> {
         let payload = self.payload.map_err(CommandError::Invalid)?;
 
-        // A saga was admitted as a whole, and must be able to finish.
-        let is_step = matches!(identity, Some(Identity::Step(..)));
-        let demand = (!is_step).then_some(Demand {
-            entity_type: self.entity_type,
-            handler: self.handler,
-            size: payload.len(),
-        });
+        let waiting = match identity {
+            Some(Identity::Step(..)) => Waiting::Unlimited,
+            _ => Waiting::Admitted(Demand {
+                entity_type: self.entity_type,
+                handler: self.handler,
+                size: payload.len(),
+            }),
+        };
 
         // All attempts belong to the call that the first one opens.
         let mut call = None;
@@ -340,7 +374,7 @@ impl Unsent {
 
         let response = self
             .target
-            .call_with(demand, self.entity_type, self.timeout, command);
+            .call_with(waiting, self.entity_type, self.timeout, command);
         let response = response.await?;
         Ok((payload, response))
     }

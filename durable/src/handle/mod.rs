@@ -8,6 +8,7 @@ mod invariant_checks;
 mod leases;
 mod node;
 mod owned_shard;
+mod probes;
 mod shared_engine;
 mod writer_queue;
 

@@ -74,7 +74,7 @@ impl Unanswered {
     }
 
     /// Returns the result of an attempt that may have taken effect.
-    const fn unknown(refusal: Refusal) -> Self {
+    pub(crate) const fn unknown(refusal: Refusal) -> Self {
         Self {
             refusal,
             is_unknown: true,

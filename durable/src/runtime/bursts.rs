@@ -8,7 +8,7 @@ use smol_str::format_smolstr;
 
 use super::EntityRuntime;
 use super::gate::Demand;
-use super::resend::Target;
+use super::resend::{Target, Waiting};
 use crate::error::CommandError;
 use crate::store::records::Position;
 use crate::wire::{ParkedRequest, Request, Resolution};
@@ -56,7 +56,7 @@ impl EntityRuntime {
         let request = move |_: &_, _, reply| Request::Resolve(Box::new(parked), reply);
 
         Box::pin(async move {
-            let call = target.call_with(Some(demand), entity_type, timeout, request);
+            let call = target.call_with(Waiting::Admitted(demand), entity_type, timeout, request);
             call.await.map(drop)
         })
     }

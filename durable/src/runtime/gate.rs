@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::EntityRuntime;
 use crate::admission::{
-    AdmissionTable, Arrival, Decision, End, LaneId, Overload, Slot, Ticket, Wakeups,
+    AdmissionTable, Arrival, Decision, End, LaneId, Overload, PROBE_DELAY, Slot, Ticket, Wakeups,
 };
 use crate::error::CommandError;
 use crate::wire::{DEFAULT_TIMEOUT, Request};
@@ -23,9 +23,6 @@ use crate::workers::waiting::RETRY_DELAYS;
 
 /// The start of the reserved keys to which probes are sent.
 pub(super) const PROBE_KEY_PREFIX: &str = "greenroom.probe.";
-
-/// The time before each probe, in which the calls that have just got their places are sent.
-const PROBE_DELAY: Duration = Duration::from_millis(1);
 
 /// The memory of a call besides its command: its future, its timers and its caller's task.
 const CALL_SIZE: usize = 2_048;
@@ -68,6 +65,16 @@ pub(super) struct Pass<'a> {
     charged: usize,
     ticket: Option<Ticket>,
     slot: Option<Slot>,
+}
+
+impl EntityRuntime {
+    /// Returns whether the node of the entity `key` answers, and its store catches up in time.
+    pub(super) async fn probe(&self, entity_type: &str, key: &str) -> bool {
+        let key = self.probe_key(self.sharding().shard_of(key));
+        let router = self.router();
+        let probe = router.ask_with(None, entity_type, key, DEFAULT_TIMEOUT, Request::Probe);
+        probe.await.is_ok()
+    }
 }
 
 impl Gate {
@@ -128,12 +135,8 @@ impl Gate {
                 return;
             };
 
-            let key = runtime.probe_key(runtime.sharding().shard_of(&key));
             let sent_at = self.started_at.elapsed();
-            let router = runtime.router();
-            let probe =
-                router.ask_with(None, self.entity_type, key, DEFAULT_TIMEOUT, Request::Probe);
-            let is_answered = probe.await.is_ok();
+            let is_answered = runtime.probe(self.entity_type, &key).await;
 
             let now = self.started_at.elapsed();
             if is_answered {

@@ -13,6 +13,7 @@ pub(crate) mod registered;
 pub(crate) mod resend;
 mod session;
 mod statistics;
+mod step_queues;
 pub(crate) mod waiting_polls;
 
 use std::collections::BTreeMap;
@@ -30,6 +31,7 @@ use self::gate::{Gate, PROBE_KEY_PREFIX};
 use self::polls::Polls;
 use self::registered::{MigrateReply, RegisteredType};
 use self::session::Session;
+use self::step_queues::StepQueues;
 use self::waiting_polls::WaitingPolls;
 use crate::handle::NodeContext;
 use crate::memory::DEFAULT_BUDGET;
@@ -58,6 +60,7 @@ struct Shared {
     types: RwLock<BTreeMap<String, Arc<RegisteredType>>>,
     /// Those of the types for which it has a client, by name.
     reply_migrations: RwLock<BTreeMap<&'static str, MigrateReply>>,
+    step_queues: StepQueues,
     /// The admission of the calls to each type that this node has called.
     gates: RwLock<BTreeMap<&'static str, Arc<Gate>>>,
     /// The key in each shard to which probes are sent.
@@ -99,6 +102,7 @@ impl EntityRuntime {
             router: Arc::new(Router::new(sharding)),
             types: RwLock::default(),
             reply_migrations: RwLock::default(),
+            step_queues: StepQueues::default(),
             gates: RwLock::default(),
             probe_keys: OnceLock::new(),
             observer: OnceLock::new(),
@@ -170,6 +174,10 @@ impl EntityRuntime {
     pub(crate) fn add_client(&self, name: &'static str, migrate_reply: MigrateReply) {
         let mut migrations = self.shared.reply_migrations.write();
         migrations.insert(name, migrate_reply);
+    }
+
+    pub(crate) fn step_queues(&self) -> &StepQueues {
+        &self.shared.step_queues
     }
 
     /// Returns what converts the replies of the entities `name` to the version of this release.

@@ -1,6 +1,7 @@
 //! [`Target`]: sends a request to an entity again and again, until it is answered.
 
 use std::ops::RangeInclusive;
+use std::pin::pin;
 use std::time::Duration;
 
 use greenroom::codec::CodecError;
@@ -14,10 +15,26 @@ use super::gate::{Demand, NO_ANSWER, Pass};
 use crate::admission::End;
 use crate::error::CommandError;
 use crate::router::Unanswered;
-use crate::wire::{Refusal, Request, Response};
+use crate::wire::{DEFAULT_TIMEOUT, Refusal, Request, Response};
 
 const RESEND_DELAYS: RangeInclusive<Duration> =
     Duration::from_millis(2)..=Duration::from_millis(200);
+
+/// For how long the first request of a step may stay in a mailbox. It could have been lost, so it is
+/// then sent again, with twice the time.
+const MAILBOX_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How a call waits for an entity that is busy.
+#[derive(Clone, Copy)]
+pub(crate) enum Waiting {
+    /// Each attempt must be admitted first.
+    Admitted(Demand),
+    /// It is sent at once. This is for work that has been accepted, and for operators.
+    InMailbox,
+    /// Likewise, but its timeout does not expire while the entity's node and store work. This is for
+    /// the step of a saga, which must be able to finish.
+    Unlimited,
+}
 
 /// An entity of any type.
 #[derive(Clone)]
@@ -45,6 +62,8 @@ struct Attempts<'a> {
     key: &'a SmolStr,
     /// `None` if the call needs no admission.
     pass: Option<Pass<'a>>,
+    /// Set if its waiting is [unlimited](Waiting::Unlimited).
+    mailbox_timeout: Option<Duration>,
     started_at: Instant,
     timeout: Duration,
     next: Attempt,
@@ -55,21 +74,19 @@ struct Attempts<'a> {
 }
 
 impl Target {
-    /// Sends requests until one is answered or the time is up. They need no admission, so this is
-    /// for work that has been accepted, and for operators.
+    /// Sends requests until one is answered or the time is up. They need no admission.
     pub(crate) fn call<T: Send + 'static>(
         &self,
         entity_type: &str,
         timeout: Duration,
         request: impl FnMut(&EntityRuntime, Attempt, Response<T>) -> Request,
     ) -> impl Future<Output = Result<T, CommandError>> {
-        self.call_with(None, entity_type, timeout, request)
+        self.call_with(Waiting::InMailbox, entity_type, timeout, request)
     }
 
-    /// Like [`call`](Self::call). With a `demand`, each attempt must be admitted first.
     pub(crate) async fn call_with<T: Send + 'static>(
         &self,
-        demand: Option<Demand>,
+        waiting: Waiting,
         entity_type: &str,
         timeout: Duration,
         mut request: impl FnMut(&EntityRuntime, Attempt, Response<T>) -> Request,
@@ -88,7 +105,11 @@ impl Target {
             runtime,
             entity_type,
             key,
-            pass: demand.map(|demand| Pass::new(runtime, key, demand, timeout)),
+            pass: match waiting {
+                Waiting::Admitted(demand) => Some(Pass::new(runtime, key, demand, timeout)),
+                Waiting::InMailbox | Waiting::Unlimited => None,
+            },
+            mailbox_timeout: matches!(waiting, Waiting::Unlimited).then_some(MAILBOX_TIMEOUT),
             started_at: Instant::now(),
             timeout,
             next: Attempt {
@@ -162,7 +183,10 @@ impl Attempts<'_> {
         } = self;
 
         let remaining = next.remaining;
-        let attempt = runtime.router().ask(entity_type, key, remaining, |reply| {
+        let limit = self
+            .mailbox_timeout
+            .map_or(remaining, |limit| limit.max(remaining));
+        let attempt = runtime.router().ask(entity_type, key, limit, |reply| {
             let known = runtime.sharding().last_epoch(entity_type, key);
             next.epoch = next.epoch.max(known.unwrap_or(0));
 
@@ -170,6 +194,16 @@ impl Attempts<'_> {
             next.replaces_outdated = false;
             request(runtime, attempt, reply)
         });
+        if let Some(mailbox_timeout) = &mut self.mailbox_timeout {
+            let probe = || runtime.probe(entity_type, key);
+            let (result, was_busy) = Box::pin(wait_while_busy(attempt, remaining, probe)).await;
+            if was_busy {
+                self.started_at = Instant::now();
+                *mailbox_timeout = mailbox_timeout.saturating_mul(2);
+            }
+            return result;
+        }
+
         let result = attempt.await;
 
         if let (Some(pass), Ok(_)) = (&mut self.pass, &result) {
@@ -202,8 +236,9 @@ impl Attempts<'_> {
                 return Ok(());
             }
             Refusal::Unavailable(_) => {}
-            // The caller must not be told that the command had no effect.
-            Refusal::Overloaded(_) | Refusal::Backlogged(..) if self.was_unknown => {}
+            // The caller must not be told that the command had no effect, unless it will repeat it.
+            Refusal::Overloaded(_) | Refusal::Backlogged(..)
+                if self.was_unknown && self.mailbox_timeout.is_none() => {}
             Refusal::Failed(text) if is_unknown => return Err(CommandError::Unknown(text)),
             refusal => return Err(refusal.into()),
         }
@@ -223,6 +258,33 @@ impl Attempts<'_> {
             CommandError::Unknown(cause)
         } else {
             CommandError::Unavailable(cause)
+        }
+    }
+}
+
+/// Awaits `attempt` for `patience`, and then for as long as `probe` succeeds. Also returns whether it
+/// has succeeded, so that the entity was only busy.
+async fn wait_while_busy<T, Probe: Future<Output = bool>>(
+    attempt: impl Future<Output = Result<T, Unanswered>>,
+    patience: Duration,
+    probe: impl Fn() -> Probe,
+) -> (Result<T, Unanswered>, bool) {
+    let mut attempt = pin!(attempt);
+    let mut was_busy = false;
+    let outage = async {
+        sleep(patience).await;
+        while probe().await {
+            was_busy = true;
+            sleep(DEFAULT_TIMEOUT).await;
+        }
+    };
+
+    tokio::select! {
+        biased;
+        result = &mut attempt => (result, was_busy),
+        () = outage => {
+            let refusal = Refusal::Unavailable("its node or its store does not answer".to_owned());
+            (Err(Unanswered::unknown(refusal)), false)
         }
     }
 }

@@ -2,241 +2,283 @@
 //!
 //! # Design
 //!
-//! A saga that has started must finish, so load can be refused only before that. Without a limit,
-//! the excess collects at the slowest receiver, where steps time out and retry from the back of its
-//! queue. With one, it waits here in arrival order, and all callers share the delay.
+//! A saga that has started must finish, so load can be refused only before that. The limit applies
+//! on the caller's node, so a refusal costs no message and certainly has no effect.
 //!
-//! The limit applies on the caller's node, so a refusal costs no message and certainly has no
-//! effect. A fixed limit would not suit both fast and slow steps. Gradient2 alone would settle too
-//! low, because with group commit, throughput keeps rising after latency has begun to. The lower
-//! bound prevents that, and it is higher while sagas are too fast to be queued at any receiver.
+//! It is a [`Window`], as for the [calls to entities](crate::admission): a call has a place until
+//! it is answered, or until a probe shows that the store has caught up with it. So the store and
+//! the CPU set the rate of sagas, however long their steps take.
 
-use std::ops::RangeInclusive;
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::{Either, select};
+use greenroom_protocols::host::Retry;
 use greenroom_protocols_core::ConfigError;
-use greenroom_resilience::adaptive::{AdaptiveLimiter, AdaptivePermit};
-use greenroom_resilience::bulkhead::{Bulkhead, BulkheadPermit};
 use greenroom_resilience::deadline::Deadline;
-use greenroom_resilience::{AdaptiveLimiterConfig, BulkheadConfig, Classification};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::admission_config::{AdmissionConfig, AdmissionInfo};
 use super::error::SagaError;
+use super::hosted::{Action, SagaClient};
+use crate::admission::{Forecast, PROBE_DELAY, Round, Window};
+use crate::workers::waiting::RETRY_DELAYS;
 
-/// The most calls that wait. It bounds a burst that arrives before any duration has been measured.
+/// The most calls that wait. It bounds a burst that arrives before any rate has been measured.
 const MAX_QUEUED: usize = 4_096;
 
-/// The time after which a saga no longer counts toward the limit, so that stuck sagas cannot
-/// exclude all others. It is far above the latency that the limit allows under overload.
+/// The time after which a saga no longer counts toward the upper bound, so that stuck sagas cannot
+/// exclude all others.
 const MAX_HOLD: Duration = Duration::from_secs(10);
 
 /// The shortest retry hint, so that a caller that follows it does not spin.
 const MIN_RETRY_AFTER: Duration = Duration::from_millis(10);
 
-/// Calls are fast if they take less than `target_wait` divided by this.
-const FAST_DIVISOR: u32 = 10;
+/// The time after which a probe has failed, and a few more calls may try.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The factor by which the lower bound rises while calls are fast.
-const FAST_FACTOR: usize = 4;
-
-/// The number of calls over which the mean duration is averaged.
-const MEAN_SAMPLES: u32 = 32;
-
-/// The settings of the admission control of [`Sagas`](super::Sagas) on one node.
-///
-/// Each node admits a limited number of concurrent calls to `run` and `start`, and queues the
-/// others in arrival order. A call fails with [`SagaError::Overloaded`] at once if its expected
-/// wait exceeds [`target_wait`](Self::target_wait) or its deadline, and otherwise after waiting for
-/// [`max_wait`](Self::max_wait). It has then sent nothing.
-///
-/// `run` counts toward the limit until its saga finishes or only waits, even if the call is
-/// cancelled or its deadline passes, but for at most 10 s. `start` counts only until the saga is
-/// durable.
-///
-/// The limit rises by up to 8 per second while latency stays level. If steps are slow, raise the
-/// lower bound of [`concurrency`](Self::concurrency) to the rate of sagas times their duration.
-///
-/// See `docs/protocols/saga.md#overload`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[must_use]
-#[non_exhaustive]
-pub struct AdmissionConfig {
-    pub(crate) concurrency: RangeInclusive<usize>,
-    pub(crate) target_wait: Duration,
-    pub(crate) max_wait: Duration,
+/// A FIFO queue in front of a window.
+pub(super) struct Admission {
+    client: SagaClient,
+    started_at: Instant,
+    queue: Mutex<Queue>,
 }
 
-impl Default for AdmissionConfig {
-    fn default() -> Self {
-        Self {
-            concurrency: 16..=1_000,
-            target_wait: Duration::from_millis(500),
-            max_wait: Duration::from_secs(5),
-        }
-    }
+/// The rules of an [`Admission`]. Each `now` is an uptime.
+struct Queue {
+    config: AdmissionConfig,
+    window: Window,
+    /// The number of slots, including those of callers that have been woken and have not run yet.
+    slots: usize,
+    waiting: BTreeMap<u64, Waiter>,
+    next_ticket: u64,
+    forecast: Forecast,
+    is_probed: bool,
+    refused: u64,
 }
 
-impl AdmissionConfig {
-    /// Sets the bounds of the number of concurrent calls. The limit starts at the lower bound, and
-    /// rises as long as latency does not. While calls take less than a tenth of `target_wait`, it
-    /// is at least four times the lower bound. Default: 16 to 1,000; fewer calls would share too
-    /// few writes.
-    pub const fn concurrency(mut self, concurrency: RangeInclusive<usize>) -> Self {
-        self.concurrency = concurrency;
-        self
+struct Waiter {
+    bucket: u8,
+    /// Gets the uptime at which the call has been given a slot.
+    wake: oneshot::Sender<Duration>,
+}
+
+impl Queue {
+    fn is_at_upper_bound(&self) -> bool {
+        self.slots >= *self.config.concurrency.end()
     }
 
-    /// Sets the expected wait above which a call is refused instead of queued. Under sustained
-    /// overload, this is about what the queue adds to the latency. Default: 500 ms.
-    pub const fn target_wait(mut self, duration: Duration) -> Self {
-        self.target_wait = duration;
-        self
+    fn has_room(&self) -> bool {
+        let is_below_lower_bound = self.window.len() < *self.config.concurrency.start();
+        !self.is_at_upper_bound() && (self.window.has_room() || is_below_lower_bound)
     }
 
-    /// Sets the time after which a queued call is refused. Default: 5 s, which outlasts a failover.
-    pub const fn max_wait(mut self, duration: Duration) -> Self {
-        self.max_wait = duration;
-        self
-    }
-
-    fn validate(&self) -> Result<(), ConfigError> {
-        let refuse = |key, reason: &str| Err(ConfigError::new("admission", key, reason));
-
-        if self.limiter().validate().is_err() {
-            let reason = format!("{:?} must start above 0 and not be empty", self.concurrency);
-            return refuse("concurrency", &reason);
-        }
-        if self.queue().validate().is_err() {
-            return refuse("max_wait", "must be greater than zero");
+    /// Decides on a call that must wait, and can for `patience`. The error is its expected wait.
+    fn check_wait(&mut self, now: Duration, patience: Duration) -> Result<(), Duration> {
+        match self.waiting.len() {
+            0 => self.forecast = Forecast::new(now),
+            MAX_QUEUED.. => return Err(Duration::ZERO),
+            // The rate predicts nothing while the window is still doubling.
+            len if self.window.is_steady() || self.is_at_upper_bound() => {
+                self.forecast.admit(now, len + 1, patience)?;
+            }
+            _ => {}
         }
         Ok(())
     }
 
-    fn limiter(&self) -> AdaptiveLimiterConfig {
-        let limiter = AdaptiveLimiterConfig::gradient2().limit_range(self.concurrency.clone());
-        limiter.initial_limit(*self.concurrency.start())
+    /// Gives the free places to the calls that have waited longest.
+    fn fill_window(&mut self, now: Duration) {
+        while self.has_room()
+            && let Some((_, waiter)) = self.waiting.pop_first()
+        {
+            self.slots += 1;
+            self.window.reserve();
+            self.forecast.on_served(now, self.waiting.len());
+
+            // A caller that has just left returns the place with its ticket.
+            _ = waiter.wake.send(now);
+        }
     }
 
-    fn queue(&self) -> BulkheadConfig {
-        let queue = BulkheadConfig::max_concurrent_calls(*self.concurrency.start());
-        queue.max_queued(MAX_QUEUED).max_wait(self.max_wait)
+    /// Returns whether only a probe can make room for the calls that wait.
+    fn needs_probe(&self) -> bool {
+        !self.waiting.is_empty() && !self.is_at_upper_bound()
     }
-}
 
-/// The state of the admission control of sagas on one node.
-///
-/// See `docs/protocols/saga.md#overload`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct AdmissionInfo {
-    /// The current limit of concurrent calls.
-    pub limit: usize,
-    /// The number of calls that wait to be admitted.
-    pub queued: usize,
-    /// The number of calls that have been refused since the sagas were opened.
-    pub refused: u64,
-}
-
-/// A FIFO queue in front of an adaptive concurrency limit.
-pub(super) struct Admission {
-    /// Computes the limit, which `queue` enforces.
-    limiter: AdaptiveLimiter,
-    queue: Bulkhead,
-    config: Mutex<AdmissionConfig>,
-    /// The moving average of the time for which a slot is held.
-    mean_hold: Mutex<Option<Duration>>,
-    refused: AtomicU64,
+    fn refuse(&mut self, expected_wait: Duration) -> SagaError {
+        self.refused += 1;
+        let retry_after = expected_wait.max(self.config.target_wait);
+        SagaError::Overloaded {
+            retry_after: retry_after.clamp(MIN_RETRY_AFTER, MAX_HOLD),
+        }
+    }
 }
 
 impl Admission {
-    pub(super) fn new() -> Arc<Self> {
-        let config = AdmissionConfig::default();
+    pub(super) fn new(client: &SagaClient) -> Arc<Self> {
         Arc::new(Self {
-            limiter: AdaptiveLimiter::new(config.limiter()).expect("the defaults are valid"),
-            queue: Bulkhead::new(&config.queue()).expect("the defaults are valid"),
-            config: Mutex::new(config),
-            mean_hold: Mutex::new(None),
-            refused: AtomicU64::new(0),
+            client: client.clone(),
+            started_at: Instant::now(),
+            queue: Mutex::new(Queue {
+                config: AdmissionConfig::default(),
+                window: Window::new(),
+                slots: 0,
+                waiting: BTreeMap::new(),
+                next_ticket: 0,
+                forecast: Forecast::new(Duration::ZERO),
+                is_probed: false,
+                refused: 0,
+            }),
         })
     }
 
-    pub(super) fn configure(&self, config: &AdmissionConfig) -> Result<(), ConfigError> {
+    pub(super) fn configure(self: &Arc<Self>, config: &AdmissionConfig) -> Result<(), ConfigError> {
         config.validate()?;
-
-        let validated = "`validate` covers the settings of the limiter and the queue";
-        self.limiter.reconfigure(config.limiter()).expect(validated);
-        self.queue.reconfigure(&config.queue()).expect(validated);
-
-        self.config.lock().clone_from(config);
-        self.apply_limit();
+        self.update(|queue, _| queue.config.clone_from(config));
         Ok(())
     }
 
     pub(super) fn info(&self) -> AdmissionInfo {
-        let occupancy = self.queue.occupancy();
+        let queue = self.queue.lock();
+        let (lower, upper) = queue.config.concurrency.clone().into_inner();
         AdmissionInfo {
-            limit: occupancy.max_concurrent,
-            queued: occupancy.queued,
-            refused: self.refused.load(Ordering::Relaxed),
+            limit: queue.window.size().clamp(lower, upper),
+            queued: queue.waiting.len(),
+            refused: queue.refused,
         }
     }
 
-    /// Waits for a slot, or returns [`SagaError::Overloaded`].
-    pub(super) async fn admit(self: &Arc<Self>) -> Result<Slot, SagaError> {
-        let expected_wait = self.expected_wait();
-        let target_wait = self.config.lock().target_wait;
+    /// Runs `change` with the uptime. Then wakes the calls that have room, and starts any probes.
+    fn update<T>(self: &Arc<Self>, change: impl FnOnce(&mut Queue, Duration) -> T) -> T {
+        let now = self.started_at.elapsed();
+        let mut queue = self.queue.lock();
+        let result = change(&mut queue, now);
+        queue.fill_window(now);
 
-        let permit = match Deadline::current() {
-            _ if expected_wait > target_wait => None,
-            Some(deadline) if expected_wait > deadline.remaining() => None,
-            Some(deadline) => {
-                let acquire = timeout_at(deadline.instant(), self.queue.acquire(0));
-                acquire.await.ok().and_then(Result::ok)
+        let starts_probes = queue.needs_probe() && !queue.is_probed;
+        queue.is_probed |= starts_probes;
+        drop(queue);
+
+        if starts_probes {
+            self.client.system().spawn_task(Arc::clone(self).probe());
+        }
+        result
+    }
+
+    /// Waits for a slot for a saga in `bucket`, or returns [`SagaError::Overloaded`].
+    pub(super) async fn admit(self: &Arc<Self>, bucket: u8) -> Result<Slot, SagaError> {
+        let remaining = Deadline::current().map_or(Duration::MAX, Deadline::remaining);
+        let arrival = self.update(|queue, now| {
+            if !queue.is_probed {
+                queue.window.decay(now);
             }
-            None => self.queue.acquire(0).await.ok(),
-        };
-        let Some(permit) = permit else {
-            self.refused.fetch_add(1, Ordering::Relaxed);
-            let retry_after = expected_wait.max(target_wait);
-            let retry_after = retry_after.clamp(MIN_RETRY_AFTER, MAX_HOLD);
-            return Err(SagaError::Overloaded { retry_after });
+            if queue.waiting.is_empty() && queue.has_room() {
+                queue.slots += 1;
+                return Ok::<_, SagaError>(Either::Left(queue.window.send()));
+            }
+
+            let checked = queue.check_wait(now, queue.config.target_wait.min(remaining));
+            checked.map_err(|wait| queue.refuse(wait))?;
+
+            let (wake, woken) = oneshot::channel();
+            let number = queue.next_ticket;
+            queue.next_ticket += 1;
+            queue.waiting.insert(number, Waiter { bucket, wake });
+            Ok(Either::Right((number, woken, queue.config.max_wait)))
+        })?;
+
+        let round = match arrival {
+            Either::Left(round) => round,
+            Either::Right((number, woken, max_wait)) => {
+                let ticket = Ticket {
+                    admission: self,
+                    number: Some(number),
+                };
+                let Ok(Ok(woken_at)) = Box::pin(timeout(max_wait.min(remaining), woken)).await
+                else {
+                    return Err(self.queue.lock().refuse(Duration::ZERO));
+                };
+                ticket.redeem(woken_at)
+            }
         };
 
         Ok(Slot {
             admission: Arc::clone(self),
             admitted_at: Instant::now(),
-            sample: self.limiter.try_acquire().ok(),
-            _permit: permit,
+            round,
         })
     }
 
-    /// Returns the time until the queued calls have been admitted, by Little's law.
-    fn expected_wait(&self) -> Duration {
-        let AdmissionInfo { limit, queued, .. } = self.info();
-        let mean_hold = self.mean_hold.lock().unwrap_or_default();
-        mean_hold.mul_f64(queued as f64 / limit as f64)
+    /// Sends probes for as long as calls wait for them.
+    async fn probe(self: Arc<Self>) {
+        let mut retry = Retry::new(RETRY_DELAYS, self.client.system());
+        loop {
+            sleep(PROBE_DELAY).await;
+            let bucket = self.update(|queue, _| {
+                queue.is_probed = queue.needs_probe();
+                let (_, first) = queue
+                    .waiting
+                    .first_key_value()
+                    .filter(|_| queue.is_probed)?;
+                queue.window.begin_probe();
+                Some(first.bucket)
+            });
+            let Some(bucket) = bucket else {
+                return;
+            };
+
+            let sent_at = self.started_at.elapsed();
+            let probe = self.client.ask(bucket, "", Action::Probe, PROBE_TIMEOUT);
+            if probe.await.is_ok() {
+                self.update(|queue, now| queue.window.on_probe_answered(now, now - sent_at));
+                retry.reset();
+            } else {
+                // An outage is no overload, so the calls wait for its end.
+                self.update(|queue, now| {
+                    queue.window.on_probe_failed();
+                    queue.forecast = Forecast::new(now);
+                });
+                retry.wait().await;
+            }
+        }
     }
+}
 
-    fn apply_limit(&self) {
-        let config = self.config.lock().clone();
-        let mut limit = self.limiter.limit();
+/// A call that waits, or has been woken. Dropping it gives up its place.
+struct Ticket<'a> {
+    admission: &'a Arc<Admission>,
+    /// `None` once it has been redeemed.
+    number: Option<u64>,
+}
 
-        let mean_hold = *self.mean_hold.lock();
-        let are_calls_fast = mean_hold.is_some_and(|mean| mean < config.target_wait / FAST_DIVISOR);
-        if are_calls_fast {
-            let (lower, upper) = config.concurrency.into_inner();
-            limit = limit.max(lower.saturating_mul(FAST_FACTOR).min(upper));
-        }
+impl Ticket<'_> {
+    fn redeem(mut self, woken_at: Duration) -> Round {
+        self.number = None;
+        self.admission.update(|queue, now| {
+            queue.window.on_scheduled(now.saturating_sub(woken_at));
+            queue.window.cancel_reservation();
+            queue.window.send()
+        })
+    }
+}
 
-        if limit != self.queue.occupancy().max_concurrent {
-            self.queue.resize(limit).expect("the limit is not zero");
-        }
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        let Some(number) = self.number else {
+            return;
+        };
+
+        self.admission.update(|queue, _| {
+            if queue.waiting.remove(&number).is_none() {
+                queue.slots -= 1;
+                queue.window.cancel_reservation();
+            }
+        });
     }
 }
 
@@ -244,9 +286,7 @@ impl Admission {
 pub(super) struct Slot {
     admission: Arc<Admission>,
     admitted_at: Instant,
-    /// `None` if the queue has granted more permits than the limiter would.
-    sample: Option<AdaptivePermit>,
-    _permit: BulkheadPermit,
+    round: Round,
 }
 
 impl Slot {
@@ -257,76 +297,31 @@ impl Slot {
         call: impl Future<Output = Result<T, SagaError>>,
     ) -> Result<T, SagaError> {
         let mut call = pin!(call);
-        if let Some(expires_at) = slot.as_ref().map(Self::expires_at) {
-            let result = match select(&mut call, pin!(sleep_until(expires_at))).await {
-                Either::Left((result, _)) => Some(result),
-                Either::Right(_) => None,
-            };
-
-            match &result {
-                // Only the caller's deadline makes a call give up this early. Its saga may be
-                // running.
-                Some(Err(SagaError::Unavailable(_))) => {}
-                // The duration of a failed call says nothing about the load.
-                Some(Err(_)) => *slot = None,
-                Some(Ok(_)) | None => {
-                    if let Some(slot) = slot.take() {
-                        slot.record();
-                    }
-                }
+        if let Some(expires_at) = slot.as_ref().map(Self::expires_at)
+            && let Either::Left((result, _)) =
+                select(&mut call, pin!(sleep_until(expires_at))).await
+        {
+            // Only the caller's deadline makes a call give up this early. Its saga may be running.
+            if !matches!(result, Err(SagaError::Unavailable(_))) {
+                *slot = None;
             }
-
-            if let Some(result) = result {
-                return result;
-            }
+            return result;
         }
 
+        *slot = None;
         call.await
     }
 
     pub(super) fn expires_at(&self) -> Instant {
         self.admitted_at + MAX_HOLD
     }
-
-    /// Releases the slot, and adjusts the limit to the time for which it was held.
-    pub(super) fn record(mut self) {
-        let admission = &self.admission;
-        let held = self.admitted_at.elapsed().min(MAX_HOLD);
-
-        {
-            let mut mean = admission.mean_hold.lock();
-            *mean = Some((mean.unwrap_or(held) * (MEAN_SAMPLES - 1) + held) / MEAN_SAMPLES);
-        }
-
-        if let Some(sample) = self.sample.take() {
-            admission.limiter.record(sample, Classification::Success);
-        }
-        admission.apply_limit();
-    }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        if let Some(sample) = self.sample.take() {
-            self.admission.limiter.cancel(sample);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn lower_bound_is_higher_while_calls_are_fast() {
-        let admission = Admission::new();
-        for (millis, limit) in [(10, 64), (200, 16), (10, 64)] {
-            for _ in 0..100 {
-                let slot = admission.admit().await.unwrap();
-                tokio::time::sleep(Duration::from_millis(millis)).await;
-                slot.record();
-            }
-            assert_eq!(admission.info().limit, limit, "{millis} ms");
-        }
+        self.admission.update(|queue, _| {
+            queue.slots -= 1;
+            queue.window.release(self.round);
+        });
     }
 }

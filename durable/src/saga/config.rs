@@ -53,7 +53,8 @@ impl StepConfig {
     }
 
     /// Sets the time after which an attempt is cancelled, and its outcome counts as unknown. For
-    /// longer work, start it in one step and wait for a signal in the next. Default: 60 s.
+    /// longer work, start it in one step and wait for a signal in the next. It does not limit
+    /// the wait for a busy entity. Default: 60 s.
     pub const fn attempt_timeout(mut self, timeout: Duration) -> Self {
         self.attempt_timeout = timeout;
         self

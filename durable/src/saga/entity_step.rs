@@ -17,20 +17,16 @@ use greenroom_protocols_core::saga::StepKind;
 use greenroom_resilience::logging;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::time::{sleep, timeout};
 
 use super::StepError;
 use super::definition::{SagaDefinitionBuilder, StepFn, StepHandlers};
-use super::step_context::{StepContext, attempt_timed_out};
+use super::step_context::StepContext;
 use crate::client::calls::{Call, DurableEntities, EntityRef, StepCall};
 use crate::entity::definition::DurableEntity;
 use crate::entity::instance::migrate_reply;
 use crate::error::CommandError;
 use crate::store::records::{StepOutcome, StepReply};
 use crate::wire::StepAction;
-
-/// The delay before a request is repeated that its entity had no room for.
-const OVERLOAD_DELAY: Duration = Duration::from_millis(500);
 
 type EntityFn<I, E> = Arc<dyn Fn(&StepContext<I>) -> EntityRef<E> + Send + Sync>;
 
@@ -65,7 +61,9 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     /// - A closure can return a [`StepError`] instead of a call, to refuse or to be retried. A call
     ///   to another entity than the one that it gets is an error. A command that is too large or
     ///   cannot be encoded refuses the step.
-    /// - While the entity is overloaded, the step waits, and uses up no attempts.
+    /// - While the entity is busy or overloaded, the step waits, and uses up no attempts. An attempt
+    ///   fails if the entity's node or store does not answer, or its handler exceeds
+    ///   `DurableConfig::call_timeout`.
     /// - The entity keeps the outcome of the step until the saga has finished, even if that takes
     ///   months or the entity is deleted. The outcome is removed within
     ///   `DurableConfig::request_retention` after that.
@@ -225,7 +223,7 @@ async fn execute(
         .map(|(name, _)| name.to_owned())
         .unwrap_or_default();
     let command = call.command();
-    match send(call, action, limit).await? {
+    match call.send(action, limit).await? {
         StepOutcome::Done(reply) => {
             let reply = StepReply {
                 entity_type,
@@ -276,25 +274,9 @@ async fn compensate(
         None => StepAction::Compensate,
     };
 
-    let outcome = send(call, action, limit).await?;
+    let outcome = call.send(action, limit).await?;
     match (outcome, error) {
         (StepOutcome::Done(_), Some(error)) => Err(error),
         _ => Ok(()),
-    }
-}
-
-/// Sends `call` until its entity has room for it. Each request has the time `limit`, but waiting
-/// for room uses up neither that nor an attempt of the step.
-async fn send(
-    call: StepCall,
-    action: StepAction,
-    limit: Duration,
-) -> Result<StepOutcome, StepError> {
-    loop {
-        match timeout(limit, call.clone().send(action)).await {
-            Ok(Err(CommandError::Overloaded { .. })) => sleep(OVERLOAD_DELAY).await,
-            Ok(outcome) => return Ok(outcome?),
-            Err(_) => return Err(attempt_timed_out(limit)),
-        }
     }
 }

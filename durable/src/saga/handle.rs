@@ -20,7 +20,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout_at;
 
-use super::admission::{Admission, AdmissionConfig, AdmissionInfo, Slot};
+use super::admission::{Admission, Slot};
+use super::admission_config::{AdmissionConfig, AdmissionInfo};
 use super::definition::{SagaDefinition, SagaSignal};
 use super::error::{Aborted, SagaError};
 use super::hosted::{Action, Answer, SagaClient, SagaHost, SagaResult};
@@ -541,7 +542,9 @@ impl<I, O> SagasExt<I, O> for Sagas<I, O> {
         I: Serialize + DeserializeOwned + Send + Sync + 'static,
     {
         let client = SagaClient::new(runtime, name);
-        let admissions = (0..client.partitions()).map(|_| Admission::new()).collect();
+        let admissions = (0..client.partitions())
+            .map(|_| Admission::new(&client))
+            .collect();
         Self {
             shared: Arc::new(Shared {
                 client,
@@ -573,8 +576,10 @@ fn is_transient(error: &SagaError) -> bool {
 type IndexedRecord = (u64, Vec<u8>);
 
 impl Shared {
-    fn admission(&self, id: &str) -> &Arc<Admission> {
-        &self.admissions[self.client.partition_of(id)]
+    async fn admit(&self, id: &str) -> Result<Slot, SagaError> {
+        self.admissions[self.client.partition_of(id)]
+            .admit(bucket_of(id))
+            .await
     }
 
     fn start(
@@ -583,7 +588,7 @@ impl Shared {
         action: Action,
     ) -> BoxFuture<'static, Result<(), SagaError>> {
         Box::pin(async move {
-            let slot = self.admission(&id).admit().await?;
+            let slot = self.admit(&id).await?;
             let start = self.call(&id, action);
             Slot::hold(&mut Some(slot), start).await.map(drop)
         })
@@ -619,7 +624,7 @@ impl Shared {
         Box::pin(async move {
             check_id(id)?;
             let mut running = Running {
-                slot: Some(self.admission(id).admit().await?),
+                slot: Some(self.admit(id).await?),
                 id,
                 shared: self,
             };
@@ -804,11 +809,8 @@ impl Drop for Running<'_> {
         let id = self.id.to_owned();
         let system = self.shared.client.system();
         system.spawn_task(deadline::none(async move {
-            let settled = timeout_at(slot.expires_at(), shared.wait(&id, Action::Settled)).await;
-            let has_failed = matches!(settled, Ok(Err(_) | Ok(Answer::Nothing)));
-            if !has_failed {
-                slot.record();
-            }
+            drop(timeout_at(slot.expires_at(), shared.wait(&id, Action::Settled)).await);
+            drop(slot);
         }));
     }
 }

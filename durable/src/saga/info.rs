@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::admission::AdmissionInfo;
+use super::admission_config::AdmissionInfo;
 
 /// The sagas of one name that a node runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,7 +20,8 @@ pub struct SagasInfo {
     /// The number of sagas that have been compensated since the node started.
     pub compensated: u64,
     /// The number of requests and timers that were refused because of
-    /// [`max_running`](crate::saga::SagaConfig::max_running).
+    /// [`max_running`](crate::saga::SagaConfig::max_running), the memory budget, or steps that keep
+    /// failing.
     pub throttled: u64,
     /// The number of attempts of steps and compensations that have failed or were refused.
     pub failed_attempts: u64,

@@ -4,6 +4,7 @@
 //! `docs/protocols/saga.md` in the repository.
 
 mod admission;
+mod admission_config;
 mod any_definition;
 mod choreography;
 mod config;
@@ -24,7 +25,7 @@ mod stand_in;
 mod status;
 mod step_context;
 
-pub use admission::{AdmissionConfig, AdmissionInfo};
+pub use admission_config::{AdmissionConfig, AdmissionInfo};
 pub(crate) use any_definition::AnyDefinition;
 pub use choreography::{Choreography, ChoreographyExt};
 pub(crate) use choreography::{

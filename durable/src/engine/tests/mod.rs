@@ -67,6 +67,9 @@ struct Run {
 
 impl Run {
     fn new(seed: u64) -> Self {
+        // With the least, each kind runs one task at a time.
+        let work_memory = if seed.is_multiple_of(4) { 0 } else { 1 << 30 };
+
         let config = DurableConfig::default()
             .max_backlog([2, 60][seed as usize / 2 % 2])
             .max_concurrent_recipients(2)

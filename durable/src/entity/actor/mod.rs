@@ -10,7 +10,6 @@ mod deliveries;
 mod execution;
 mod outcomes;
 mod polls;
-mod probes;
 mod rebuild;
 mod repair;
 mod request_traces;
@@ -108,7 +107,11 @@ impl Actor for EntityActor {
                     self.host.permits.on_await_permits(session, reply);
                 }
                 Request::Probe(reply) => match self.enter().await {
-                    Ok(()) => self.on_probe(reply),
+                    // In a task, because the actor has the probes of other callers too.
+                    Ok(()) => {
+                        let answer = self.shard.clone().answer_probe(reply, ());
+                        self.host.runtime.system().spawn_task(answer);
+                    }
                     Err(refusal) => reply.send(Err(refusal)),
                 },
             }

@@ -102,6 +102,8 @@ pub(crate) enum Action {
     /// Reads the records of steps in a keyspace, from an index on.
     Records(u8, u64),
     ClearDoubt,
+    /// Answers once the store has caught up with the earlier requests to the node.
+    Probe,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -150,6 +150,11 @@ impl BucketWorker {
                 }));
                 return Ok(());
             }
+            Action::Probe => {
+                let answer = self.store.shard.clone().answer_probe(reply, Answer::Done);
+                self.jobs.push(answer.map(|()| Ended::Quietly).boxed());
+                return Ok(());
+            }
             Action::StartFor(input, starter) => (Action::Start(input), Some(starter)),
             action => (action, None),
         };

@@ -103,6 +103,12 @@ impl Attempts {
         self.record != FailuresRecord::Absent
     }
 
+    /// Returns the number of failed attempts of the step that has the most.
+    pub(in crate::saga::hosted) fn most_failures(&self) -> u32 {
+        let counts = self.failures.values().map(|failures| failures.attempts);
+        counts.max().unwrap_or(0)
+    }
+
     pub(in crate::saga::hosted) fn last_error(&self, step: usize) -> Option<String> {
         Some(self.failures.get(&step)?.last_error.clone())
     }

@@ -49,6 +49,7 @@ impl SagaBucket {
             };
             saga.advance(self.moment.now.wall);
             saga.on_attempted(attempted, &mut surroundings);
+            self.failing.update(&saga);
         }
         self.drive(saga);
     }

@@ -10,6 +10,7 @@
 mod attempts;
 mod commits;
 mod drain;
+mod failing;
 mod invariants;
 mod loads;
 mod outputs;
@@ -29,6 +30,7 @@ use greenroom_machine::SeededRng;
 use greenroom_protocols_core::saga::Input;
 
 use self::commits::Unwritten;
+use self::failing::Failing;
 use self::loads::PendingLoad;
 use super::active::Active;
 use super::catalog::Catalog;
@@ -74,6 +76,7 @@ pub(super) struct SagaBucket {
     suspended: usize,
     /// The sagas that need an operator.
     stuck: BTreeSet<Arc<str>>,
+    failing: Failing,
     /// The callers that wait for the result of each saga, which need not be in memory.
     watchers: BTreeMap<Arc<str>, Vec<Caller>>,
     /// The uptime at which the next caller gives up.
@@ -138,6 +141,7 @@ impl SagaBucket {
             running: running.len(),
             suspended: 0,
             stuck: BTreeSet::new(),
+            failing: Failing::default(),
             watchers: BTreeMap::new(),
             sweep_at: None,
             timers: BTreeSet::new(),
@@ -248,6 +252,7 @@ impl SagaBucket {
 
     fn free_slot(&mut self, saga: &Active) {
         self.home.memory.resize(saga.counted_size, 0);
+        self.failing.remove(saga);
         self.update_drain(saga);
         self.slots.remove(&saga.id);
     }

@@ -51,6 +51,12 @@ impl SagaBucket {
                 return self.load(Arc::clone(id), pending);
             }
 
+            if matches!(action, Action::Run(_)) && self.failing.are_too_many(self.moment.now.wall) {
+                let denial = self.throttle();
+                self.effects.answer(caller, denial);
+                continue;
+            }
+
             match self.create(id, input, &caller, traced) {
                 Ok(mut saga) => {
                     await_start(&mut saga, &action, caller);
