@@ -88,10 +88,10 @@ impl Exchange {
         failure: Failure,
         trailers: Option<HeaderMap>,
     ) -> Result<Frame<Bytes>, Status> {
-        let result = Err::<(), _>(failure);
+        let result = Err::<!, _>(failure);
         let classified = self.call.fail(&FailureClassifier, &result);
 
-        let mut status = result.expect_err("it was created from a failure").status;
+        let Err(Failure { mut status, .. }) = result;
         if let Err(rejected) = classified {
             return Err(rejected.with_source(Some(status)).into());
         }
