@@ -167,6 +167,11 @@ impl Host {
         }
     }
 
+    /// Returns what `len` must be. It takes time in proportion to the keys.
+    pub(super) fn count_held(&self) -> usize {
+        self.held.values().map(|held| held.messages.len()).sum()
+    }
+
     /// Returns whether a message for `key` can be held. One actor gets only half of the buffer.
     pub(super) fn has_room(&self, router: &Router, key: &str) -> bool {
         let size = router.config.buffer_size;

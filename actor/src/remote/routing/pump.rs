@@ -163,6 +163,7 @@ impl Pump {
             Vec::new()
         };
 
+        shard.assert_invariants();
         let is_done = !shard.has_work() && self.connecting.is_none();
         shard.pump = (!is_done).then(|| cx.waker().clone());
 

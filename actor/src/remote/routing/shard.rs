@@ -126,7 +126,32 @@ impl Shard {
         }
 
         self.route = route;
+        self.assert_invariants();
         self.wake_pump(router);
+    }
+
+    /// Checks what must hold whenever the shard is unlocked, in a build with debug assertions.
+    pub(super) fn assert_invariants(&self) {
+        let Some(host) = &self.host else {
+            return;
+        };
+
+        debug_assert!(
+            self.route
+                .owner
+                .as_ref()
+                .is_some_and(|owner| owner.is_local && owner.epoch == host.epoch),
+            "actors run only under this node's current ownership"
+        );
+        debug_assert!(
+            self.lost_epoch < host.epoch,
+            "a host accepts the messages for its own epoch"
+        );
+        debug_assert!(
+            host.handoff.is_none() || self.route.is_moving,
+            "actors are stopped only for a move that still stands"
+        );
+        debug_assert_eq!(host.len, host.count_held(), "the held messages are counted");
     }
 
     /// Stops forwarding for earlier ownerships. The current one continues if the lease is renewed.
@@ -142,6 +167,7 @@ impl Shard {
             .partition(|queued| queued.is_relayed);
         self.discarded.extend(relayed);
         self.queue = own;
+        self.assert_invariants();
     }
 
     /// Fails the queued messages of a node that is leaving, if no other node can take them.

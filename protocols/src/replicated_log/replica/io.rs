@@ -351,6 +351,8 @@ impl ReplicaHost {
 
         for entry in committed.entries {
             let index = entry.id.index;
+            debug_assert_eq!(index, self.applied_index + 1, "each entry is applied once");
+
             let proposal = proposals.next_if(|(proposal_index, _)| *proposal_index == index);
             let request = proposal.and_then(|(_, id)| self.pending.take(id));
 
@@ -731,6 +733,8 @@ impl Host for ReplicaHost {
     }
 
     fn after_outputs(&mut self) {
+        self.assert_invariants();
+
         if self.announced_index != self.applied_index {
             self.announced_index = self.applied_index;
             self.changed.notify_waiters();

@@ -5,6 +5,7 @@ pub(super) mod clients;
 pub(super) mod entry_loader;
 pub(super) mod erasure;
 pub(super) mod event_logging;
+mod invariants;
 pub(super) mod io;
 pub(super) mod learner_expiry;
 mod membership;

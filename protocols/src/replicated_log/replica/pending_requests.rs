@@ -87,6 +87,11 @@ impl PendingRequests {
         self.reads_by_index.entry(index).or_default().push(read);
     }
 
+    /// Returns the lowest index for whose entry a read waits.
+    pub(super) fn first_awaited_index(&self) -> Option<u64> {
+        self.reads_by_index.keys().next().copied()
+    }
+
     /// Fails the reads that wait for an entry to be applied.
     pub(super) fn reject_waiting_reads(&mut self, error: &ProposeError) {
         for read in std::mem::take(&mut self.reads_by_index)
