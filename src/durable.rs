@@ -40,8 +40,8 @@
 pub use greenroom_durable::ProjectionTransaction;
 #[doc(hidden)] // For generated code.
 pub use greenroom_durable::{
-    AttemptFuture, DetectRejection, EncodedOutcome, HandlerReply, Output, Probe, ReplyOf,
-    ReplyType, ReplyTypes, SkipReplyType, TaskArgument, TaskKind, TaskResult, Yields,
+    AskedType, AttemptFuture, DetectRejection, EncodedOutcome, HandlerReply, Output, Probe,
+    ReplyOf, ReplyType, ReplyTypes, SkipReplyType, TaskArgument, TaskKind, TaskResult, Yields,
 };
 #[doc(inline)]
 pub use greenroom_durable::{

@@ -9,10 +9,10 @@ use futures::{StreamExt, stream};
 use greenroom::unstable::admin::Listing;
 use greenroom::unstable::durable::ParkedMessage;
 use reqwest::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::client::{Client, Connection};
-use crate::output::{Output, or_dash, table};
+use crate::output::{Output, or_dash, printable, table};
 
 /// The most messages that the admin API lists at once.
 const PAGE_LEN: usize = 1_000;
@@ -36,6 +36,19 @@ pub(crate) enum Parked {
     },
     /// Send parked messages again, with a new count of attempts
     Retry(Messages),
+    /// Send the parked start of a saga whose ID is in use again, with a new ID for the saga
+    RetryAs {
+        /// The ID of the parked start
+        id: String,
+        /// The new ID of the saga
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        saga_id: String,
+    },
+    /// Show a parked outcome of a task, a message or a saga
+    Show {
+        /// The ID of the parked outcome
+        id: String,
+    },
     /// Delete parked messages permanently; a timer is cancelled, even if it is periodic
     Discard(Messages),
 }
@@ -146,6 +159,8 @@ impl Parked {
         let (messages, action, done) = match self {
             Self::List { limit, filter } => return list(client, &filter, limit, output).await,
             Self::Retry(messages) => (messages, "retry", "retried"),
+            Self::RetryAs { id, saga_id } => return retry_as(client, &id, &saga_id, output).await,
+            Self::Show { id } => return show(client, &id, output).await,
             Self::Discard(messages) => (messages, "discard", "discarded"),
         };
 
@@ -183,6 +198,23 @@ impl Parked {
         ensure!(count == total, summary);
         Ok(())
     }
+}
+
+async fn retry_as(client: &Client, id: &str, saga_id: &str, output: &Output) -> Result<()> {
+    let query = [("id", id), ("action", "retry"), ("saga_id", saga_id)];
+    client.send(Method::POST, &["parked"], &query).await?;
+
+    let retried = json!({ "retried": [id], "saga_id": saga_id });
+    output.print(&retried, || {
+        format!("retried {id:?} as the saga {saga_id:?}")
+    })
+}
+
+async fn show(client: &Client, id: &str, output: &Output) -> Result<()> {
+    let outcome: Value = client
+        .call(Method::GET, &["parked", "outcome"], &[("id", id)])
+        .await?;
+    output.print(&outcome, || printable(&outcome.to_string()))
 }
 
 async fn list(client: &Client, filter: &Filter, limit: u16, output: &Output) -> Result<()> {

@@ -70,7 +70,7 @@ impl From<Refusal> for CommandError {
                 reason,
                 retry_after: RETRY_AFTER,
             },
-            Refusal::Failed(text) => Self::Failed(text),
+            Refusal::Failed(text) | Refusal::Final(_, text) => Self::Failed(text),
             Refusal::Conflict => Self::Conflict,
             Refusal::Outdated(_) => Self::Unavailable(refusal.text().to_owned()),
         }

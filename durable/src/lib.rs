@@ -80,6 +80,8 @@ pub use entity::definition::{
     DetectRejection, EncodedOutcome, HandlerReply, Output, Probe, TaskArgument, TaskResult,
 };
 #[doc(hidden)]
+pub use entity::instance::AskedType;
+#[doc(hidden)]
 pub use entity::reply_types::{ReplyType, ReplyTypes, SkipReplyType};
 pub use error::CommandError;
 #[doc(inline)]

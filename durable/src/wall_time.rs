@@ -1,5 +1,6 @@
 //! [`WallTime`] and [`Now`]: points in time, as they are stored and passed to the state machines.
 
+use std::fmt;
 use std::ops::{Add, AddAssign, Sub};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -8,9 +9,7 @@ use serde::{Deserialize, Serialize};
 /// A reading of the wall clock. It is encoded as the milliseconds since the Unix epoch.
 ///
 /// Its arithmetic saturates, because a clock can be set back, and a setting can be `Duration::MAX`.
-#[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct WallTime(u64);
 
@@ -44,6 +43,12 @@ impl WallTime {
     /// Returns the first time that is later than this one.
     pub(crate) const fn successor(self) -> Self {
         Self(self.0.saturating_add(1))
+    }
+}
+
+impl fmt::Debug for WallTime {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
     }
 }
 

@@ -11,7 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::attempt::TaskError;
 use crate::store::Owner;
-use crate::store::records::{Address, Body, CallId, DedupRecord, KeySeed, MessageId, Position};
+use crate::store::records::{
+    Address, Body, CallId, DedupRecord, KeySeed, MessageId, ParkCause, Position,
+};
 use crate::store::task_records::StoredTask;
 use crate::wall_time::WallTime;
 
@@ -181,7 +183,7 @@ impl Command {
     pub(crate) fn request_id(&self) -> Option<&str> {
         match &self.identity {
             Identity::Request(id) => Some(id),
-            Identity::Call(_) | Identity::Step(..) => None,
+            Identity::Call(_) | Identity::Step(..) | Identity::Read => None,
         }
     }
 }
@@ -229,6 +231,9 @@ pub(crate) enum Identity {
     /// By the step of a saga. The response is the encoded outcome of the step.
     #[serde(rename = "s")]
     Step(StepId, StepAction),
+    /// Not at all, because it must not change anything.
+    #[serde(rename = "q")]
+    Read,
 }
 
 /// A step of one saga.
@@ -351,16 +356,18 @@ pub(crate) enum Updates {
 }
 
 /// A request about the parked message at `position`.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ParkedRequest {
     pub(crate) position: Position,
     pub(crate) resolution: Resolution,
 }
 
 /// What an operator does with a parked message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Resolution {
     Retry,
+    /// Starts its saga with this ID instead.
+    RetryAs(Arc<str>),
     Discard,
 }
 
@@ -399,6 +406,8 @@ pub(crate) enum Refusal {
     Overloaded(String),
     /// The handler failed, or the entity cannot be loaded. Nothing was stored.
     Failed(String),
+    /// Like `Failed`, for a message that no retry can deliver. It is parked at once.
+    Final(ParkCause, String),
     /// The request ID was used for another command, or the ID of a saga for another start.
     Conflict,
     /// Like `Overloaded`, for a handler that found no room for a message. The number counts the
@@ -431,7 +440,7 @@ impl Refusal {
 
     pub(crate) fn text(&self) -> &str {
         match self {
-            Self::Unavailable(text) | Self::Failed(text) => text,
+            Self::Unavailable(text) | Self::Failed(text) | Self::Final(_, text) => text,
             Self::Overloaded(text) | Self::Backlogged(_, text) => text,
             Self::Conflict => "the request ID was used for another command",
             Self::Outdated(_) => "the entity has moved",

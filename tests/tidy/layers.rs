@@ -89,6 +89,8 @@ const PROTOCOLS_LAYERS: &[&str] = &[
 /// The layers of `durable/src`, lowest first.
 const DURABLE_LAYERS: &[&str] = &[
     "invariant",
+    "wall_time",
+    "losses",
     "config",
     "schedule",
     "attempt",

@@ -43,7 +43,7 @@ pub(crate) fn check(block: &mut ItemImpl, has_events: bool) {
     }
 }
 
-fn context_name(signature: &Signature) -> Option<&Ident> {
+pub(crate) fn context_name(signature: &Signature) -> Option<&Ident> {
     signature.inputs.iter().find_map(|input| {
         let FnArg::Typed(input) = input else {
             return None;

@@ -7,6 +7,7 @@ use syn::parse::Parser;
 use syn::spanned::Spanned;
 use syn::{ImplItem, ItemImpl, LitStr, Path, Type, Visibility, parse_quote};
 
+use crate::asked_types;
 use crate::context_calls;
 use crate::error::Errors;
 use crate::model::{Actor, Input, Message, Output};
@@ -95,6 +96,7 @@ pub(crate) fn expand(arguments: TokenStream, item: &TokenStream) -> TokenStream 
         .as_ref()
         .is_some_and(|arguments| arguments.event.is_some());
     context_calls::check(&mut block, has_events);
+    let asked_types = asked_types::generate(&mut block);
 
     let renames = stored_as::take_arguments(&mut block, &mut errors);
     let marked = task::take_attributes(&mut block, &mut errors);
@@ -110,7 +112,7 @@ pub(crate) fn expand(arguments: TokenStream, item: &TokenStream) -> TokenStream 
         stored_as::apply(renames, &mut actor, &mut errors);
         let trait_items = take_trait_items(&mut block, &actor);
         let tasks = task::extract(marked, &mut actor, &mut errors);
-        generate(&arguments, &actor, &tasks, &trait_items)
+        generate(&arguments, &actor, &tasks, &trait_items, &asked_types)
     });
 
     let errors = errors.to_tokens();
@@ -200,6 +202,7 @@ fn generate(
     actor: &Actor,
     tasks: &[Task],
     trait_items: &[ImplItem],
+    asked_types: &TokenStream,
 ) -> TokenStream {
     let name = &arguments.name;
     let state = &arguments.state;
@@ -268,6 +271,7 @@ fn generate(
             #(#trait_items)*
             #task_items
             #reply_types
+            #asked_types
             #handler_list
 
             fn describe(command: &#command) -> &'static str { match *command { #(#names)* } }

@@ -9,6 +9,7 @@
 
 use proc_macro::TokenStream;
 
+mod asked_types;
 mod context_calls;
 mod entity;
 mod error;

@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use greenroom::durable::DurableConfig;
+use greenroom::durable::{DurableConfig, StepError, TaskOutcome};
 use greenroom::prelude::*;
 use greenroom::resilience::Backoff;
+use greenroom::saga::{SagaDefinition, SagaName, StepContext};
 use greenroom::unstable::cluster::ClusterExt;
 use greenroom::unstable::durable::ParkedMessage;
 use greenroom_harness::{Cli, DEADLINE, assert_contains};
@@ -45,6 +46,32 @@ impl Account {
     fn balance(&self, ctx: &mut EntityContext<Self>) -> u64 {
         *ctx.state()
     }
+}
+
+const ORDERS: SagaName<u32> = SagaName::new("orders");
+
+struct Cart;
+
+#[entity(name = "carts", state = u32)]
+impl Cart {
+    #[message]
+    fn checkout(&self, ctx: &mut EntityContext<Self>) {
+        ctx.start_saga(ORDERS, "order", &1);
+    }
+
+    #[message]
+    fn close(&self, ctx: &mut EntityContext<Self>) {
+        ctx.run().refund().then().refunded();
+        ctx.delete();
+    }
+
+    #[task]
+    async fn refund(&self) -> Result<String, StepError> {
+        Ok(BOB.to_owned())
+    }
+
+    #[message]
+    fn refunded(&self, _receipt: TaskOutcome<String>) {}
 }
 
 /// Returns the parked messages, ordered by sender.
@@ -132,6 +159,45 @@ async fn parked_messages_are_controlled_through_a_node_without_entities() {
     assert_eq!(discarded["ids"][0], eve);
 
     eventually("the next message arrives", async || has(1_011).await).await;
+    assert!(list(&cli).await.is_empty());
+}
+
+#[tokio::test]
+async fn start_gets_a_new_id_and_an_outcome_is_shown_but_neither_is_retried() {
+    let [first, second] = in_process::start_two(|builder| builder).await;
+    let cli = in_process::cli(&first);
+    let ship = |_: StepContext<u32>| async { Ok(()) };
+    let order = SagaDefinition::builder("order").retriable("ship", [], ship);
+    let orders = second.sagas("orders", order.build().unwrap());
+    let orders = orders.await.unwrap();
+    let carts = second.durable(|_| Cart).await.unwrap();
+
+    for _ in 0..2 {
+        carts.get("ann").checkout().timeout(DEADLINE).await.unwrap();
+    }
+    carts.get("bob").close().timeout(DEADLINE).await.unwrap();
+    eventually("two are parked", async || list(&cli).await.len() == 2).await;
+    let [start, outcome] = <[_; 2]>::try_from(list(&cli).await)
+        .unwrap()
+        .map(|item| item.id);
+
+    for (line, reason) in [
+        (format!("parked retry {start}"), "retry-as"),
+        (format!("parked show {start}"), "no outcome"),
+        (format!("parked retry {outcome}"), "erasure"),
+        (format!("parked retry-as {outcome} other"), "erasure"),
+    ] {
+        cli.fails(&line, &[reason]).await;
+    }
+
+    let show = format!("parked show {outcome}");
+    assert_eq!(cli.json(&show).await["done"], BOB);
+    assert_printable(&cli.ok(&show).await);
+    cli.ok(&format!("parked discard {outcome}")).await;
+
+    cli.ok(&format!("parked retry-as {start} other")).await;
+    let has_started = async || orders.status("other").await.unwrap().is_some();
+    eventually("the second saga starts", has_started).await;
     assert!(list(&cli).await.is_empty());
 }
 

@@ -3,9 +3,11 @@
 
 use axum::Json;
 use axum::extract::{Query, State};
-use greenroom_durable::{CommandError, EntityRuntime, ParkedMessage};
+use greenroom_durable::{CommandError, EntityRuntime, ParkedMessage, TaskOutcome};
 use serde::Deserialize;
+use serde_json::{Value, json};
 
+use super::cbor::record_to_json;
 use super::error::{ApiError, ApiResult};
 use super::responses::{Listing, MAX_LISTED};
 use crate::cluster::Cluster;
@@ -26,11 +28,18 @@ enum Action {
     Discard,
 }
 
+#[derive(Deserialize)]
+pub(super) struct Selection {
+    id: String,
+}
+
 /// What to do with a message. It is passed in the query, so that the audit log shows the ID.
 #[derive(Deserialize)]
 pub(super) struct Command {
     id: String,
     action: Action,
+    /// The new ID for the saga of a start that is retried.
+    saga_id: Option<String>,
 }
 
 pub(super) async fn runtime(cluster: &Cluster) -> Result<EntityRuntime, ApiError> {
@@ -66,14 +75,32 @@ pub(super) async fn list(
     Ok(Json(Listing { items, warnings }))
 }
 
+pub(super) async fn outcome(
+    State(cluster): State<Cluster>,
+    Query(Selection { id }): Query<Selection>,
+) -> ApiResult<Value> {
+    let outcome = runtime(&cluster).await?.parked_outcome(&id).await;
+    match outcome.map_err(api_error)? {
+        Some(TaskOutcome::Done(value)) => Ok(Json(json!({ "done": record_to_json(&value) }))),
+        Some(TaskOutcome::Refused(error)) => Ok(Json(json!({ "refused": error.to_string() }))),
+        Some(TaskOutcome::Unknown(error)) => Ok(Json(json!({ "unknown": error.to_string() }))),
+        None => Err(ApiError::not_found("no outcome is parked with this ID")),
+    }
+}
+
 pub(super) async fn control(
     State(cluster): State<Cluster>,
-    Query(Command { id, action }): Query<Command>,
+    Query(Command {
+        id,
+        action,
+        saga_id,
+    }): Query<Command>,
 ) -> ApiResult<()> {
     let runtime = runtime(&cluster).await?;
-    let result = match action {
-        Action::Retry => runtime.retry_parked(&id).await,
-        Action::Discard => runtime.discard_parked(&id).await,
+    let result = match (action, saga_id) {
+        (Action::Retry, None) => runtime.retry_parked(&id).await,
+        (Action::Retry, Some(saga_id)) => runtime.retry_parked_as(&id, &saga_id).await,
+        (Action::Discard, _) => runtime.discard_parked(&id).await,
     };
 
     match result {
@@ -81,6 +108,7 @@ pub(super) async fn control(
         Ok(false) => Err(ApiError::not_found(
             "the message is not parked; it may already have been retried or discarded",
         )),
+        Err(CommandError::Failed(reason)) => Err(ApiError::refused(reason)),
         Err(error) => Err(api_error(error)),
     }
 }

@@ -39,6 +39,7 @@ pub(super) fn for_clients(cluster: &Cluster) -> Router {
         .route("/v1/entity", get(entities::show).delete(entities::delete))
         .route("/v1/entity/rebuild", post(entities::rebuild))
         .route("/v1/parked", post(parked::control))
+        .route("/v1/parked/outcome", get(parked::outcome))
         .route("/v1/tasks", post(tasks::control))
         .route("/v1/pause", put(tasks::pause).delete(tasks::resume))
         .route("/v1/projections", post(projections::control))

@@ -52,7 +52,15 @@ pub struct DurableEntities<E> {
 /// A reference to one durable entity. It has a method for each handler, which returns a [`Call`].
 pub struct EntityRef<E> {
     pub(crate) target: Target,
+    access: Access,
     entity: PhantomData<fn(E)>,
+}
+
+/// What the calls through a reference may do.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    Full,
+    ReadOnly,
 }
 
 /// The future of a command to a durable entity, which resolves to the handler's reply once its
@@ -84,6 +92,7 @@ struct Unsent {
     entity_type: &'static str,
     handler: &'static str,
     target: Target,
+    access: Access,
     payload: Result<Bytes, CodecError>,
     migrate_reply: MigrateReply,
     request_id: Option<String>,
@@ -144,15 +153,19 @@ impl<E: DurableEntity> DurableEntities<E> {
 impl<E: DurableEntity> EntityContext<E> {
     /// Returns a reference to the entity `key` of type `T`, to read from it.
     ///
-    /// A call is not part of this command's commit, so use [`send`](Self::send) for changes. Calls
-    /// that form a cycle wait until one of them times out.
+    /// A call is not part of this command's commit, so it fails with [`CommandError::Failed`] if
+    /// its handler changes or starts anything. Use [`send`](Self::send) or [`ask`](Self::ask) for
+    /// that. Calls that form a cycle wait until one of them times out.
     pub fn entity<T: DurableEntity>(
         &self,
         key: &(impl ToOwned<Owned = T::Key> + ?Sized),
     ) -> EntityRef<T> {
         let link = self.scope.link.as_ref();
         let runtime = link.map(|link| link.host.runtime.clone());
-        EntityRef::new(runtime, &key.to_owned())
+        EntityRef {
+            access: Access::ReadOnly,
+            ..EntityRef::new(runtime, &key.to_owned())
+        }
     }
 }
 
@@ -161,6 +174,7 @@ impl<E: DurableEntity> EntityRef<E> {
         let key = key_text(key).map(SmolStr::from);
         Self {
             target: Target { runtime, key },
+            access: Access::Full,
             entity: PhantomData,
         }
     }
@@ -179,6 +193,7 @@ impl<E: DurableEntity> EntityRef<E> {
             entity_type: E::NAME,
             handler,
             target: self.target.clone(),
+            access: self.access,
             payload: payload.map(Bytes::from),
             migrate_reply: migrate_reply::<E>,
             request_id: None,
@@ -310,7 +325,11 @@ impl Unsent {
             }
 
             let migrate_reply = self.migrate_reply;
-            let (payload, reply) = self.send_as(id.map(Identity::Request)).await?;
+            let identity = match self.access {
+                Access::Full => id.map(Identity::Request),
+                Access::ReadOnly => Some(Identity::Read),
+            };
+            let (payload, reply) = self.send_as(identity).await?;
             migrate_reply(&payload, reply).map_err(CommandError::Response)
         })
     }
@@ -409,6 +428,7 @@ impl<E> Clone for EntityRef<E> {
     fn clone(&self) -> Self {
         Self {
             target: self.target.clone(),
+            access: self.access,
             entity: PhantomData,
         }
     }

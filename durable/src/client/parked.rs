@@ -3,20 +3,24 @@
 use std::collections::BTreeSet;
 
 use futures::future::BoxFuture;
+use greenroom::codec::CodecError;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
+use crate::attempt::TaskOutcome;
 use crate::error::CommandError;
 use crate::handle::MAX_SCANS;
 use crate::runtime::EntityRuntime;
 use crate::runtime::resend::Target;
-use crate::sagas::TYPE_PREFIX;
+use crate::sagas::{TYPE_PREFIX, check_id};
 use crate::store::Scan;
-use crate::store::records::{Position, ShardKey, StoredParked, decode, successor};
+use crate::store::records::{
+    Position, Queued, ShardKey, StepReply, StoredParked, decode, successor,
+};
 use crate::wire::{DEFAULT_TIMEOUT, ParkedRequest, Refusal, Request, Resolution};
 
-/// A message or a timer that is no longer sent, because it failed too often. Later messages from
-/// its sender to its recipient wait behind it.
+/// A message, a timer or an outcome that is no longer sent, because it failed too often or cannot
+/// succeed. Later messages from its sender to its recipient wait behind it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ParkedMessage {
@@ -124,7 +128,8 @@ impl EntityRuntime {
     ///
     /// # Errors
     ///
-    /// Fails if `id` is not the ID of a [`ParkedMessage`], or its sender is unavailable.
+    /// Fails if `id` is not the ID of a [`ParkedMessage`], or its sender is unavailable. Also fails
+    /// for the start of a saga whose ID is in use, and for the outcome of a deleted entity's work.
     ///
     /// # Cancel safety
     ///
@@ -133,12 +138,57 @@ impl EntityRuntime {
         self.resolve(id, Resolution::Retry).await
     }
 
+    /// Sends the parked start `id`, whose saga has an ID that is in use, to the saga `saga_id`
+    /// instead. Returns `false` if it is not parked.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `id` is not the ID of such a start, `saga_id` is empty or exceeds 1 KiB, or the
+    /// sender is unavailable.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the saga may or may not be started.
+    pub async fn retry_parked_as(&self, id: &str, saga_id: &str) -> Result<bool, CommandError> {
+        check_id(saga_id).map_err(CommandError::Invalid)?;
+        self.resolve(id, Resolution::RetryAs(saga_id.into())).await
+    }
+
+    /// Returns the outcome that is parked as `id`, or `None` if there is none. Its value is a
+    /// record of the [codec](greenroom::codec), in the version that has produced it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `id` is not the ID of a [`ParkedMessage`], or the store is unavailable.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn parked_outcome(
+        &self,
+        id: &str,
+    ) -> Result<Option<TaskOutcome<Vec<u8>>>, CommandError> {
+        let id = ParkedId::parse(id)?;
+        let shard = self.sharding().shard_of(id.sender);
+        let scans = [ShardKey::Parked(id.position), ShardKey::Queue(id.position)].map(|key| {
+            let key = key.encode();
+            Scan::new(shard, key.clone()..successor(&key), 1)
+        });
+
+        let pages = self.node().read(id.sender_type, &scans).await?;
+        let records: Vec<_> = pages.into_iter().flat_map(|page| page.records).collect();
+        let [_, (_, entry)] = &records[..] else {
+            return Ok(None);
+        };
+        outcome_of(entry, id.sender).map_err(CommandError::Response)
+    }
+
     /// Deletes the parked message `id`, so that those behind it are sent. A timer is cancelled,
     /// even if it is periodic. Returns `false` if the message is not parked.
     ///
     /// # Errors
     ///
-    /// Same as [`retry_parked`](Self::retry_parked).
+    /// Fails if `id` is not the ID of a [`ParkedMessage`], or its sender is unavailable.
     ///
     /// # Cancel safety
     ///
@@ -191,7 +241,7 @@ impl EntityRuntime {
                 position: id.position,
                 resolution: action,
             };
-            let request = |_: &_, _, reply| Request::Resolve(Box::new(parked), reply);
+            let request = |_: &_, _, reply| Request::Resolve(Box::new(parked.clone()), reply);
             target.call(entity_type, DEFAULT_TIMEOUT, request).await
         })
     }
@@ -212,7 +262,7 @@ impl<'a> ParkedId<'a> {
         Self::split(id).ok_or_else(|| {
             let text =
                 format!("{id:?} is not the ID of a parked message, such as 0-7-42@carts/ann");
-            CommandError::Invalid(greenroom::codec::CodecError::new(text))
+            CommandError::Invalid(CodecError::new(text))
         })
     }
 
@@ -232,6 +282,24 @@ impl<'a> ParkedId<'a> {
     }
 }
 
+/// Returns the outcome in an `entry` of the queue, if that is one for the entity `key`.
+fn outcome_of(entry: &[u8], key: &str) -> Result<Option<TaskOutcome<Vec<u8>>>, CodecError> {
+    let Queued::Message { to, body, .. } = decode(entry)? else {
+        return Ok(None);
+    };
+    let Some(outcome) = body.outcome.as_deref().filter(|_| *to.key == *key) else {
+        return Ok(None);
+    };
+
+    Ok(Some(match &outcome.result {
+        Ok(value) => {
+            let reply = StepReply::decode(value)?.map(|step| step.reply);
+            TaskOutcome::Done(reply.as_ref().unwrap_or(value).to_vec())
+        }
+        Err(error) => error.clone().into(),
+    }))
+}
+
 fn describe(entity_type: &str, key: &[u8], value: &[u8]) -> Result<ParkedMessage, Refusal> {
     let ShardKey::Parked(position) = ShardKey::decode(key)? else {
         return Err(Refusal::failed(
@@ -240,7 +308,7 @@ fn describe(entity_type: &str, key: &[u8], value: &[u8]) -> Result<ParkedMessage
     };
 
     let [due, generation, counter] = position.into();
-    let parked: StoredParked = decode(value)?;
+    let parked = StoredParked::decode(value)?;
     let from = format!("{entity_type}/{}", parked.sender);
     Ok(ParkedMessage {
         id: format!("{due}-{generation}-{counter}@{from}"),

@@ -26,7 +26,7 @@ use crate::invariant::{Violation, ensure};
 use crate::memory::MAX_BUFFER_SIZE;
 use crate::partitions::Partitions;
 use crate::shard::queue::{Pending, Route};
-use crate::store::records::{Address, Destination, Position};
+use crate::store::records::{Address, Destination, ParkCause, Position};
 use crate::wire::{Receipt, Refusal};
 
 /// The size at which a batch ends, which is well below the limit of a remote message.
@@ -157,6 +157,7 @@ pub(crate) enum Settlement {
         message: Pending,
         attempts: u32,
         error: String,
+        cause: ParkCause,
         is_parked: bool,
         /// The time until the next attempt, unless it is parked.
         delay: Duration,
@@ -698,10 +699,15 @@ impl MessageDispatcher {
             return;
         };
 
+        let cause = match refusal {
+            Some(Refusal::Final(cause, _)) => cause,
+            _ => ParkCause::Failures,
+        };
         match (refusal, sent.into_iter().nth(handled)) {
-            (Some(Refusal::Failed(error)), Some(message)) => {
+            (Some(Refusal::Failed(error) | Refusal::Final(_, error)), Some(message)) => {
                 channel.failures += 1;
-                channel.is_parked = channel.failures >= self.config.max_attempts;
+                channel.is_parked =
+                    cause != ParkCause::Failures || channel.failures >= self.config.max_attempts;
 
                 let random = self.jitter.next_u64();
                 let backoff = &self.config.backoff;
@@ -711,6 +717,7 @@ impl MessageDispatcher {
                     message,
                     attempts: channel.failures,
                     error,
+                    cause,
                     is_parked: channel.is_parked,
                     delay,
                 });

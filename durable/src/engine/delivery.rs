@@ -10,7 +10,7 @@ use crate::shard::commit::Commit;
 use crate::shard::queue::{Pending, Route, is_projection};
 use crate::shard::state::Ownership;
 use crate::store::Owner;
-use crate::store::records::{Position, ShardKey, StoredParked, StoredRetry, encode};
+use crate::store::records::{ParkCause, Position, ShardKey, StoredParked, StoredRetry};
 use crate::wall_time::Now;
 use crate::wire::{Receipt, Refusal};
 
@@ -157,6 +157,7 @@ impl Engine {
                 message,
                 attempts,
                 error,
+                cause,
                 ..
             } => {
                 self.counters.failures += 1;
@@ -168,8 +169,16 @@ impl Engine {
                     parked_at: now.wall,
                     attempts: *attempts,
                     error: error.clone(),
+                    cause: *cause,
                 };
-                commit.put(ShardKey::Parked(position).encode(), encode(&parked));
+                commit.put(ShardKey::Parked(position).encode(), parked.encode());
+
+                // Otherwise, a signal would deliver it once the ID is free again.
+                if *cause == ParkCause::TakenId
+                    && let Some(mark) = route.to.start_mark(position)
+                {
+                    commit.delete(mark);
+                }
 
                 self.queues.park(route.shard, position);
                 self.on_projection_parked(now, route, error);

@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::context::EntityContext;
+use super::instance::AskedType;
 use super::reply_types::ReplyTypes;
 use crate::attempt::{AttemptFuture, StepError, Task, TaskError, TaskKind, TaskOutcome};
 use crate::wire::shorten;
@@ -183,6 +184,13 @@ pub trait DurableEntity: Sized + Send + 'static {
     /// Adds what each handler and task returns.
     #[doc(hidden)]
     fn reply_types(_types: &mut ReplyTypes) {}
+
+    /// Returns the types that its handlers [ask](EntityContext::ask).
+    #[doc(hidden)]
+    #[must_use]
+    fn asked_types() -> Vec<AskedType> {
+        Vec::new()
+    }
 
     /// Returns the arguments of each `#[task]`.
     #[doc(hidden)]

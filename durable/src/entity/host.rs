@@ -85,6 +85,11 @@ impl EntityRuntime {
                 return Err(SpawnError::Failed(Failure::message(text)));
             }
 
+            // Now, because an outcome can arrive before any handler has asked on this node.
+            for asked in entity_type.asked_types {
+                self.add_client(asked.name, asked.migrate_reply);
+            }
+
             let engine = SharedEngine::new(self.node(), name, config, &task_kinds);
             engine.update(|engine| engine.set_feed_kind(entity_type.feed_kind));
             let commands = Some(entity_type.commands);

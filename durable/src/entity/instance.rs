@@ -14,7 +14,7 @@ use super::context::{EntityContext, Scope};
 use super::definition::{DurableEntity, EncodedOutcome, NoEvents, Output};
 use crate::attempt::{AttemptFuture, Task, TaskKind};
 use crate::capability::Capability;
-use crate::runtime::registered::CommandCodec;
+use crate::runtime::registered::{CommandCodec, MigrateReply};
 use crate::sagas::sagas_not_started;
 use crate::shard::feed::FeedKind;
 use crate::store::task_records::Source;
@@ -36,6 +36,7 @@ pub(crate) struct EntityType {
     pub(crate) canonical_command: CanonicalCommand,
     pub(crate) commands: CommandCodec,
     pub(crate) task_kinds: Vec<TaskKind>,
+    pub(crate) asked_types: Vec<AskedType>,
     pub(crate) capabilities: BTreeSet<Capability>,
     /// See [`DurableEntity::KEEPS_MARKS`].
     pub(crate) keeps_marks: bool,
@@ -93,6 +94,7 @@ pub(crate) fn erase<E: DurableEntity>(
     EntityType {
         factory,
         is_repeat,
+        asked_types: E::asked_types(),
         canonical_command: |command| codec::canonical(&decode_command::<E>(command)?),
         commands: CommandCodec {
             handler_name: |command| Some(E::describe(&decode_command::<E>(command).ok()?)),
@@ -253,4 +255,22 @@ impl Scope {
 fn name_span(span: &Span, entity_type: &str, variant: &str) {
     span.record("variant", variant);
     span.record("otel.name", format!("{entity_type} {variant}"));
+}
+
+/// An entity type whose replies another type receives as outcomes.
+#[derive(Debug, Clone, Copy)]
+pub struct AskedType {
+    pub(crate) name: &'static str,
+    pub(crate) migrate_reply: MigrateReply,
+}
+
+impl AskedType {
+    /// Returns the type `T`.
+    #[must_use]
+    pub const fn of<T: DurableEntity>() -> Self {
+        Self {
+            name: T::NAME,
+            migrate_reply: migrate_reply::<T>,
+        }
+    }
 }

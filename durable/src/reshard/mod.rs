@@ -3,8 +3,8 @@
 //! # Design
 //!
 //! Most records belong to one entity or one bucket of sagas, and move with it unchanged.
-//! Messages, timers and tasks keep their IDs, on which dedup records and idempotency keys depend. Those
-//! are distinct across shards, and the new heads make all later ones greater.
+//! Messages, timers and tasks keep their IDs, on which dedup records and idempotency keys depend.
+//! Those are distinct across shards, and the new heads make all later ones greater.
 //!
 //! The feeds and the cursors belong to a shard, and are built anew. See
 //! [`provenance`](crate::store::provenance) for how each projection continues in them.

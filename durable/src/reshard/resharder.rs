@@ -90,7 +90,7 @@ impl Resharder {
                 self.retries.insert(position, value.to_vec());
             }
             RecordKind::Shard(ShardKey::Parked(_)) => {
-                let parked: StoredParked = decode(value)?;
+                let parked = StoredParked::decode(value)?;
                 emit(self.shard_of_entity(&parked.sender)?, key, value)?;
             }
             RecordKind::Shard(ShardKey::Queue(position)) => {

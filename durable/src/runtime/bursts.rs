@@ -53,7 +53,7 @@ impl EntityRuntime {
             position: Position::FIRST,
             resolution: Resolution::Retry,
         };
-        let request = move |_: &_, _, reply| Request::Resolve(Box::new(parked), reply);
+        let request = move |_: &_, _, reply| Request::Resolve(Box::new(parked.clone()), reply);
 
         Box::pin(async move {
             let call = target.call_with(Waiting::Admitted(demand), entity_type, timeout, request);

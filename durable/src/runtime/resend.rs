@@ -20,8 +20,8 @@ use crate::wire::{DEFAULT_TIMEOUT, Refusal, Request, Response};
 const RESEND_DELAYS: RangeInclusive<Duration> =
     Duration::from_millis(2)..=Duration::from_millis(200);
 
-/// For how long the first request of a step may stay in a mailbox. It could have been lost, so it is
-/// then sent again, with twice the time.
+/// For how long the first request of a step may stay in a mailbox. It could have been lost, so it
+/// is then sent again, with twice the time.
 const MAILBOX_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How a call waits for an entity that is busy.
@@ -31,8 +31,8 @@ pub(crate) enum Waiting {
     Admitted(Demand),
     /// It is sent at once. This is for work that has been accepted, and for operators.
     InMailbox,
-    /// Likewise, but its timeout does not expire while the entity's node and store work. This is for
-    /// the step of a saga, which must be able to finish.
+    /// Likewise, but its timeout does not expire while the entity's node and store work. This is
+    /// for the step of a saga, which must be able to finish.
     Unlimited,
 }
 
@@ -262,8 +262,8 @@ impl Attempts<'_> {
     }
 }
 
-/// Awaits `attempt` for `patience`, and then for as long as `probe` succeeds. Also returns whether it
-/// has succeeded, so that the entity was only busy.
+/// Awaits `attempt` for `patience`, and then for as long as `probe` succeeds. Also returns whether
+/// it has succeeded, so that the entity was only busy.
 async fn wait_while_busy<T, Probe: Future<Output = bool>>(
     attempt: impl Future<Output = Result<T, Unanswered>>,
     patience: Duration,

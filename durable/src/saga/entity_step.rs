@@ -61,8 +61,8 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     /// - A closure can return a [`StepError`] instead of a call, to refuse or to be retried. A call
     ///   to another entity than the one that it gets is an error. A command that is too large or
     ///   cannot be encoded refuses the step.
-    /// - While the entity is busy or overloaded, the step waits, and uses up no attempts. An attempt
-    ///   fails if the entity's node or store does not answer, or its handler exceeds
+    /// - While the entity is busy or overloaded, the step waits, and uses up no attempts. An
+    ///   attempt fails if the entity's node or store does not answer, or its handler exceeds
     ///   `DurableConfig::call_timeout`.
     /// - The entity keeps the outcome of the step until the saga has finished, even if that takes
     ///   months or the entity is deleted. The outcome is removed within

@@ -70,7 +70,8 @@ pub type AnySagas = Sagas<!, !>;
 
 struct Shared {
     client: SagaClient,
-    /// By partition of the store, because calls that wait for one would take the slots of the others.
+    /// By partition of the store, because calls that wait for one would take the slots of the
+    /// others.
     admissions: Vec<Arc<Admission>>,
     /// How long a request is retried.
     timeout: Mutex<Duration>,

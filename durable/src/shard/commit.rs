@@ -103,6 +103,12 @@ impl Commit {
         self.changes.push((key, Some(value)));
     }
 
+    /// Returns the records that it puts or deletes.
+    #[cfg(test)]
+    pub(crate) fn into_changes(self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
+        self.changes
+    }
+
     /// Adds an entry to the queue of the shard.
     pub(crate) fn enqueue(&mut self, position: Position, value: Vec<u8>) {
         self.put(ShardKey::Queue(position).encode(), value);

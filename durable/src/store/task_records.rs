@@ -132,7 +132,8 @@ pub(crate) struct StoredTask {
 }
 
 impl StoredTask {
-    /// Returns the bytes that it takes during an attempt, which has a decoded copy of the arguments.
+    /// Returns the bytes that it takes during an attempt, which has a decoded copy of the
+    /// arguments.
     pub(crate) fn running_size(&self) -> usize {
         let callback = self
             .callback

@@ -19,7 +19,7 @@ use crate::router::Router;
 use crate::sagas::sagas_not_started;
 use crate::shard::queue::{Pending, Route};
 use crate::store::Owner;
-use crate::store::records::{Body, Destination, Queued, ShardKey, decode};
+use crate::store::records::{Body, Destination, ParkCause, Queued, ShardKey, decode};
 use crate::wall_time::millis;
 use crate::wire::{Delivery, Message, Messages, Receipt, Refusal, Request};
 
@@ -234,6 +234,7 @@ impl Sender {
             route,
             attempts,
             error,
+            cause,
             is_parked,
             ..
         } = settlement
@@ -244,10 +245,15 @@ impl Sender {
         let entity_type = &**self.engine.name();
         let sender = &*route.sender;
         let to = &route.to;
-        if is_parked && let Some(suppressed) = self.engine.admit_warning("parked") {
+        let what = match cause {
+            ParkCause::Failures => "a message that keeps failing",
+            ParkCause::TakenId => "the start of a saga whose ID is in use",
+            ParkCause::DeletedEntity => "an outcome that holds up the erasure of a deleted entity",
+        };
+        if is_parked && let Some(suppressed) = self.engine.admit_warning(what) {
             logging::error!(
                 entity_type, sender, %to, attempts, error, suppressed,
-                "parked a message that keeps failing; see `greenroom parked list`"
+                "parked {what}; see `greenroom parked list`"
             );
         } else if attempts >= QUIET_ATTEMPTS
             && let Some(suppressed) = self.engine.admit_warning("failed")

@@ -3,6 +3,7 @@
 //! An order is a saga that charges the bank, sets a timer on the customer's account, and writes to
 //! a ledger under a lock. The timer sends a bonus to another account.
 
+mod backlog;
 mod bank;
 mod restore;
 #[cfg(tokio_unstable)]

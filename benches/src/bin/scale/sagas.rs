@@ -46,8 +46,8 @@ pub enum Work {
 }
 
 impl Work {
-    /// Repeats a refused call, as a client would. The first calls wait for their shards, and
-    /// admission control takes that for overload until faster calls have followed.
+    /// Repeats a refused call, as a client would. The first calls wait for their shards, which
+    /// admission control takes for a slow store.
     async fn apply(self, sagas: &Sagas<String>, number: u64) -> Result<(), BoxError> {
         for _ in 0..MAX_ATTEMPTS {
             let id = format!("order-{number}");

@@ -86,7 +86,8 @@ impl Run {
         due: Option<WallTime>,
     ) {
         let id = self.engine.ids.next(ownership);
-        let position = due.map_or(Position::of_message(id), |due| Position::due_at(due, id));
+        let position =
+            due.map_or_else(|| Position::of_message(id), |due| Position::due_at(due, id));
         let recipient = if position.is_timer() {
             Arc::clone(&sender)
         } else {

@@ -114,10 +114,6 @@ impl EntityHost {
     pub(crate) fn log_outlived(&self, key: &str, body: &Body) {
         let outcome = body.outcome.as_deref();
         let task = outcome.and_then(StoredOutcome::task);
-        let result = outcome.map(|outcome| match &outcome.result {
-            Ok(_) => "done".to_owned(),
-            Err(error) => error.to_string(),
-        });
 
         logging::warn!(
             entity_type = &**self.name(),
@@ -125,7 +121,6 @@ impl EntityHost {
             handler = self.registered.handler_name(&body.payload),
             task = task.map(|task| &*task.name),
             idempotency_key = task.map(|task| &*task.idempotency_key),
-            outcome = result,
             "skipped a handler, because its entity was deleted after it had started the work"
         );
     }

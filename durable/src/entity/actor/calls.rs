@@ -50,6 +50,7 @@ impl EntityActor {
                 let outcome = Box::pin(self.on_step(step, *action, &command.payload)).await?;
                 return Ok(encode(&outcome).into());
             }
+            Identity::Read => return Box::pin(self.on_read(&command.payload)).await,
             Identity::Request(id) => Some(keys.request(id.as_bytes())),
             Identity::Call(known) if *known < epoch => return Err(Refusal::Outdated(epoch)),
             Identity::Call(_) if command.is_long => {
@@ -86,6 +87,31 @@ impl EntityActor {
         };
         let output = self.execute(&command.payload, origin, store_reply);
         Ok(output.await?.reply.into())
+    }
+
+    /// Handles a call from the handler of another entity, whose own commit may yet fail.
+    async fn on_read(&mut self, command: &[u8]) -> Result<Bytes, Refusal> {
+        let forbid_changes = |this: &Self, commit: &mut Commit, _: &Output| {
+            if commit.size == 0 {
+                return Ok(());
+            }
+
+            let handler = this.host.registered.handler_name(command).unwrap_or("?");
+            Err(Refusal::failed(format_args!(
+                "`{handler}` has changed something, but a call through `ctx.entity()` can only \
+                 read; use `ctx.send` or `ctx.ask`"
+            )))
+        };
+
+        let origin = Origin::Call {
+            request_id: None,
+            request_use: None,
+        };
+        Ok(self
+            .execute(command, origin, forbid_changes)
+            .await?
+            .reply
+            .into())
     }
 
     /// Adds `reply` to `commit`, unless no other attempt of `command` needs it.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::EntityActor;
+use crate::attempt::TaskError;
 use crate::engine::BacklogLimit;
 use crate::entity::activation::Activation;
 use crate::entity::activation::handler::Origin;
@@ -10,7 +11,8 @@ use crate::entity::context::HostLink;
 use crate::entity::definition::Output;
 use crate::shard::commit::Commit;
 use crate::shard::state::AwaitedWrite;
-use crate::store::records::Body;
+use crate::store::records::{Body, ParkCause};
+use crate::store::task_records::StoredOutcome;
 use crate::wire::{MAX_PAYLOAD_SIZE, Refusal};
 
 impl EntityActor {
@@ -93,15 +95,53 @@ impl EntityActor {
         result
     }
 
-    /// Consumes a message or an outcome without its handler, which would bring the entity back.
+    /// Returns why the outcome in `body` is parked. Its handler would bring the entity back, and
+    /// nothing else knows what the work has done.
+    fn orphaned(&self, body: &Body) -> Refusal {
+        let work = match body.outcome.as_deref().and_then(StoredOutcome::task) {
+            Some(task) => format!(
+                "the task {:?} with the key {}",
+                task.name, task.idempotency_key
+            ),
+            None => "a message or a saga".to_owned(),
+        };
+        let handler = self
+            .host
+            .registered
+            .handler_name(&body.payload)
+            .unwrap_or("?");
+
+        let text = format!(
+            "the entity was deleted before `{handler}` got the outcome of {work}; that holds up \
+             its erasure, so read it with `greenroom parked show`, and discard it"
+        );
+        Refusal::Final(ParkCause::DeletedEntity, text)
+    }
+
+    /// Consumes a message that the entity has sent to itself, or the outcome of a task that never
+    /// ran, without the handler, which would bring the entity back. Parks any other outcome.
     fn skip(
         &mut self,
         body: &Body,
         finish: impl FnOnce(&Self, &mut Commit, &Output) -> Result<(), Refusal>,
     ) -> Result<Output, Refusal> {
+        let never_ran = Err(TaskError::Cancelled {
+            may_have_run: false,
+        });
+        if body
+            .outcome
+            .as_ref()
+            .is_some_and(|outcome| outcome.result != never_ran)
+        {
+            return Err(self.orphaned(body));
+        }
+
         let output = Output {
             reply: Vec::new(),
-            rejection: None,
+            rejection: body
+                .callback
+                .as_ref()
+                .map(|_| "the entity was deleted".to_owned()),
         };
         self.commit_records(|this, commit| finish(this, commit, &output))?;
 

@@ -20,8 +20,8 @@ use crate::handle::OwnedShard;
 use crate::shard::commit::Commit;
 use crate::shard::state::AwaitedWrite;
 use crate::store::records::{
-    Body, Destination, EntityKeys, Position, Queued, ShardKey, StateKey, StoredParked, decode,
-    encode,
+    Address, Body, Destination, EntityKeys, ParkCause, Position, Queued, ShardKey, StateKey,
+    StoredParked, decode, encode,
 };
 use crate::wire::{ParkedRequest, Refusal, Repair, Resolution, Updates};
 
@@ -128,7 +128,7 @@ impl EntityActor {
 
         let key = ShardKey::Parked(position).encode();
         let parked = self.shard.get(key.clone()).await?;
-        let parked = parked.as_deref().map(decode::<StoredParked>).transpose()?;
+        let parked = parked.as_deref().map(StoredParked::decode).transpose()?;
         let Some(parked) = parked.filter(|parked| parked.sender == self.key) else {
             return Ok(false);
         };
@@ -136,16 +136,30 @@ impl EntityActor {
         let mut commit = Commit::default();
         commit.delete(key);
 
-        let mut continuation = Continuation::Retry;
-        if resolution == Resolution::Discard {
-            continuation = discard(&self.shard, position, &parked, &mut commit).await?;
-
-            // A timer that is parked is the one with its name, because replacing it unparks it.
-            if let Some(name) = &parked.timer {
-                commit.delete(EntityKeys(&self.key).timer(name, position));
-                self.activation = None;
+        let continuation = match (resolution, parked.cause) {
+            (Resolution::Discard, _) => {
+                // A timer that is parked is the one with its name, because replacing it unparks it.
+                if let Some(name) = &parked.timer {
+                    commit.delete(EntityKeys(&self.key).timer(name, position));
+                    self.activation = None;
+                }
+                discard(&self.shard, position, &parked, &mut commit).await?
             }
-        }
+            (Resolution::Retry, ParkCause::Failures) => Continuation::Retry,
+            (Resolution::RetryAs(id), ParkCause::TakenId) => {
+                redirect(&self.shard, position, &parked, id, &mut commit).await?;
+                Continuation::Remove
+            }
+            (Resolution::RetryAs(_), ParkCause::Failures) => {
+                return Err(Refusal::failed(
+                    "only the start of a saga whose ID is in use can get a new one",
+                ));
+            }
+            // The error says what can be done instead.
+            (_, ParkCause::TakenId | ParkCause::DeletedEntity) => {
+                return Err(Refusal::Failed(parked.error));
+            }
+        };
 
         let now = self.host.engine.now();
         let ownership = self.shard.ownership;
@@ -155,6 +169,33 @@ impl EntityActor {
         self.last_write = AwaitedWrite::Sequence(sequence);
         Ok(true)
     }
+}
+
+/// Adds to `commit` what replaces the `parked` start of a saga with one for the saga `id`.
+async fn redirect(
+    shard: &OwnedShard,
+    position: Position,
+    parked: &StoredParked,
+    id: Arc<str>,
+    commit: &mut Commit,
+) -> Result<(), Refusal> {
+    let entry = shard.get(ShardKey::Queue(position).encode()).await?;
+    let Some(Queued::Message { sender, body, .. }) = entry.as_deref().map(decode).transpose()?
+    else {
+        return Err(Refusal::failed(
+            "the parked message is missing from the store",
+        ));
+    };
+
+    let to = Address {
+        destination: parked.to.destination.clone(),
+        key: id,
+    };
+    commit.delete_message(&parked.to, position);
+    shard
+        .context()
+        .enqueue_message(commit, sender, to, Arc::unwrap_or_clone(body));
+    Ok(())
 }
 
 /// Adds what discards a parked message to `commit`.

@@ -270,9 +270,10 @@ impl<E: DurableEntity> EntityContext<E> {
     /// or sets a timer.
     ///
     /// The entity's tasks, messages and sagas continue, including those of this command. To stop a
-    /// task, [cancel](Self::cancel_task) it. None of them brings it back: an outcome, a message to
-    /// the entity itself, and a step of such a saga are logged as warnings instead of being
-    /// handled. A command from anyone else finds a new entity.
+    /// task, [cancel](Self::cancel_task) it. None of them brings it back: a message to the entity
+    /// itself and a step of such a saga are logged as warnings instead of being handled. An outcome
+    /// is parked for an operator to read and discard, unless its task was cancelled before it ran.
+    /// A command from anyone else finds a new entity.
     ///
     /// Such a step counts as refused, or as done with the result `()` if it is retriable. A step
     /// that the entity has done before its deletion cannot be compensated, so the saga gets stuck

@@ -303,8 +303,10 @@ impl<E: DurableEntity> EntityContext<E> {
     /// Like [`send`](Self::send), for a message whose outcome returns to a handler:
     /// `ctx.ask::<Account>(&to).deposit(5).then().sent(5)`.
     ///
-    /// The command fails unless this node hosts `T` or has a client of it, because the reply may
-    /// need [`T::migrate_reply`](DurableEntity::migrate_reply).
+    /// The reply may need [`T::migrate_reply`](DurableEntity::migrate_reply), also after a restart.
+    /// So `#[entity]` registers each `T` that its block names in such a call. For a call elsewhere,
+    /// or in a generic function or a macro, this node must host `T` or have a client of it, or else
+    /// the command fails.
     ///
     /// See `docs/protocols/tasks.md#outcomes`.
     pub fn ask<T: DurableEntity>(
@@ -326,8 +328,9 @@ impl<E: DurableEntity> EntityContext<E> {
     /// See `docs/protocols/saga.md#limits`.
     ///
     /// The saga starts after the command has replied, and has no status until then, but a signal to
-    /// it is kept. A repeated start is ignored only while the saga is retained. A start with the
-    /// same ID and another input is parked. See `docs/protocols/saga.md#retention`.
+    /// it is kept. If a saga with this ID is still retained, the start is parked, whatever its
+    /// input. With [`then`](Started::then), it is refused instead. See
+    /// `docs/protocols/saga.md#retention`.
     pub fn start_saga<I: Serialize + DeserializeOwned, O>(
         &self,
         // Generic, so that `"typo".into()` does not compile.

@@ -28,8 +28,9 @@ use crate::runtime::EntityRuntime;
 use crate::runtime::registered::RegisteredType;
 use crate::saga::{AnyDefinition, SagaError};
 use crate::sagas::{BUCKETS, SagaRecipient, bucket_of, key_of};
+use crate::shard::queue::INBOX_SENDER;
 use crate::shard::state::AwaitedWrite;
-use crate::store::records::{Body, Position, StoredSignal};
+use crate::store::records::{Body, ParkCause, Position, StoredSignal};
 use crate::wire::{Messages, Receipt, Refusal, not_owned};
 use crate::workers::task_gate::{Gated, TaskGate};
 use crate::workers::waiting::RETRY_DELAYS;
@@ -40,6 +41,9 @@ const QUEUE_LEN: usize = 256;
 
 /// The time after which the timer of a saga or a stored signal is delivered again.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
+
+const TAKEN_ID: &str = "another start has used the ID of this saga; give it a new one with \
+    `greenroom parked retry-as`, or discard it";
 
 type StartFuture = BoxFuture<'static, Result<(), SagaError>>;
 type StartFn = dyn Fn(String, Action) -> StartFuture + Send + Sync;
@@ -191,6 +195,10 @@ impl SagaHost {
                     Ok(()) => receipt.handled += 1,
                     Err(SagaError::DuplicateId) if body.callback.is_some() => {
                         receipt.refusal = Some(Refusal::Conflict);
+                        break;
+                    }
+                    Err(SagaError::DuplicateId) if **sender_type != *INBOX_SENDER => {
+                        receipt.refusal = Some(Refusal::Final(ParkCause::TakenId, TAKEN_ID.into()));
                         break;
                     }
                     // The timer of a saga is never parked, because nothing else would wake it.

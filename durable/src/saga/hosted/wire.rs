@@ -69,6 +69,15 @@ impl Action {
 }
 
 impl Starter {
+    pub(super) fn is_redelivery_of(&self, earlier: &Self) -> bool {
+        let new = &self.message;
+        let old = &earlier.message;
+
+        // After a restore, the same cause can send it again. Only the first would get the outcome.
+        let has_same_cause = self.callback.is_none() && new.seed.hash == old.seed.hash;
+        new.sender == old.sender && (new.id == old.id || has_same_cause)
+    }
+
     /// Returns the start, if it is by an entity that waits for the outcome.
     pub(super) fn awaited_start(&self) -> Option<&StartMessage> {
         self.callback.is_some().then_some(&self.message)

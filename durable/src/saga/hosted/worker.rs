@@ -24,6 +24,7 @@ use crate::wire::{Refusal, Response, not_owned};
 use crate::workers::waiting::{Woken, next_event};
 
 /// How a job of the worker has ended.
+#[expect(clippy::large_enum_variant, reason = "most jobs end in an event")]
 enum Ended {
     Event(Event),
     /// The write with this sequence number is durable, or has failed and is repeated.

@@ -34,7 +34,8 @@ impl KeySeed {
         Self::new(&("id", entity_type, key, id), earliest)
     }
 
-    /// Returns the seed of the tick that follows this one after `ticks` periods, which take `delay`.
+    /// Returns the seed of the tick that follows this one after `ticks` periods, which take
+    /// `delay`.
     pub(crate) fn after_ticks(self, ticks: u64, delay: Duration) -> Self {
         let [high, low] = self.hash;
         Self {

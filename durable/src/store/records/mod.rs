@@ -56,8 +56,8 @@ pub(crate) use key_seed::KeySeed;
 pub(crate) use position::{MessageId, Position};
 pub(crate) use projection::{ProjectedKeys, entities_after};
 pub(crate) use queue::{
-    Address, Body, Destination, Queued, StoredParked, StoredRetry, StoredSignal, Timer, Trim,
-    saga_starts,
+    Address, Body, Destination, ParkCause, Queued, StoredParked, StoredRetry, StoredSignal, Timer,
+    Trim, saga_starts,
 };
 pub(crate) use request_trace::TraceKeys;
 pub(crate) use shard::{CallId, ShardKey, StoredCursor, StoredHead, TailEntry};

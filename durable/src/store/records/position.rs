@@ -26,7 +26,7 @@ impl fmt::Display for MessageId {
 }
 
 /// The place of a message or a timer in the queue of its shard.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "[u64; 3]", into = "[u64; 3]")]
 pub(crate) struct Position {
     /// The milliseconds of a [`WallTime`]. A message has none, so that no clock affects the order
@@ -90,6 +90,15 @@ impl Position {
 
     pub(crate) const fn is_timer(self) -> bool {
         self.due.is_some()
+    }
+}
+
+impl fmt::Debug for Position {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Position")
+            .field("due", &self.due())
+            .field("id", &self.id)
+            .finish()
     }
 }
 

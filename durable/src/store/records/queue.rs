@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use greenroom::codec::CodecError;
 use greenroom::trace::TraceParent;
+use greenroom_protocols::internal::take_from_bytes;
 use serde::{Deserialize, Serialize};
 
 use super::codec::{decode, digest};
@@ -108,7 +109,7 @@ pub(crate) fn saga_starts(name: &str, id: &str) -> Range<Vec<u8>> {
 }
 
 /// The content of a message or a timer. The short names keep it small on the wire.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Body {
     /// The encoded command, the input of a saga, or a [`StoredSignal`].
     #[serde(rename = "p")]
@@ -199,6 +200,38 @@ pub(crate) struct StoredParked {
     pub(crate) parked_at: WallTime,
     pub(crate) attempts: u32,
     pub(crate) error: String,
+    /// It follows the other fields, unless it is the default. Format 2 has none.
+    #[serde(skip)]
+    pub(crate) cause: ParkCause,
+}
+
+/// Why a message is parked.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ParkCause {
+    /// It has used up its attempts.
+    #[default]
+    Failures,
+    /// It starts a saga whose ID is in use.
+    TakenId,
+    /// It is an outcome for an entity that has been deleted.
+    DeletedEntity,
+}
+
+impl StoredParked {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        match self.cause {
+            ParkCause::Failures => encode(self),
+            cause => encode(&(self, cause)),
+        }
+    }
+
+    pub(crate) fn decode(record: &[u8]) -> Result<Self, CodecError> {
+        let (mut parked, rest) = take_from_bytes::<Self>(record)?;
+        if !rest.is_empty() {
+            parked.cause = decode(rest)?;
+        }
+        Ok(parked)
+    }
 }
 
 /// The failures of a message or a timer that is not parked yet.

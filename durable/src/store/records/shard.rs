@@ -80,7 +80,8 @@ pub(crate) struct StoredHead {
     pub(crate) rows_end: u64,
     /// The generation of the last owner that has written. See [`MessageId`](super::MessageId).
     pub(crate) generation: u64,
-    /// The latest [`DedupRecord::since`](super::DedupRecord::since) of the records that have been removed.
+    /// The latest [`DedupRecord::since`](super::DedupRecord::since) of the records that have been
+    /// removed.
     pub(crate) forgotten_until: Option<WallTime>,
     /// 0 until the number of shards changes. See
     /// [`feed_id`](crate::store::provenance::feed_id).

@@ -23,6 +23,8 @@ pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) struct Conditions {
     /// The time of each scan and of each event. The store does one at a time.
     pub(super) cost: Duration,
+    /// The time of each other record that is written.
+    pub(super) change_cost: Duration,
     /// The further time of each call.
     pub(super) latency: Duration,
     /// The store does nothing until then.
@@ -44,11 +46,12 @@ struct Limits {
 }
 
 impl Limits {
-    async fn work(&self, count: usize) {
+    async fn work(&self, count: usize, changes: usize) {
         let done_at = {
             let mut conditions = self.conditions.lock();
             let start = conditions.busy_until.max(Instant::now());
-            conditions.busy_until = start + conditions.cost * count as u32;
+            conditions.busy_until =
+                start + conditions.cost * count as u32 + conditions.change_cost * changes as u32;
             conditions.busy_until + conditions.latency
         };
         sleep_until(done_at).await;
@@ -70,7 +73,7 @@ impl Limits {
             std::future::pending::<()>().await;
         }
 
-        self.work(scans).await;
+        self.work(scans, 0).await;
         Ok(())
     }
 }
@@ -83,7 +86,8 @@ impl Hooks for Limits {
             StoreCall::Claim(_) => {}
             StoreCall::Write(writes) => {
                 let events = writes.iter().map(|write| write.inserts.len());
-                self.work(events.sum()).await;
+                let changes = writes.iter().map(|write| write.changes.len());
+                self.work(events.sum(), changes.sum()).await;
             }
             StoreCall::Read(scans) => self.before_read(scans.len()).await?,
         }
@@ -170,7 +174,7 @@ pub(super) struct Rig {
     pub(super) conditions: Arc<Mutex<Conditions>>,
     pub(super) pads: DurableEntities<Pad>,
     pub(super) sums: DurableEntities<Sum>,
-    runtime: EntityRuntime,
+    pub(super) runtime: EntityRuntime,
     handled: Arc<AtomicUsize>,
 }
 
@@ -179,6 +183,7 @@ impl Rig {
     pub(super) async fn start(system: &System, budget: usize, config: DurableConfig) -> Self {
         let conditions = Arc::new(Mutex::new(Conditions {
             cost: Duration::ZERO,
+            change_cost: Duration::ZERO,
             latency: Duration::from_millis(2),
             busy_until: Instant::now(),
             failing_until: Instant::now(),

@@ -6,6 +6,8 @@ mod limited_store;
 mod memory;
 mod overload;
 mod partitions;
+mod refusals;
+mod saga_load;
 mod space_alarm;
 mod store_calls;
 

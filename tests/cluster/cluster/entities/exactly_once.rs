@@ -88,7 +88,7 @@ impl Account {
         ctx.start_saga(SagaName::<_>::from(&sagas), "order", &1_i64);
     }
 
-    /// Asks for a reply that no node here can migrate.
+    /// Asks a type that no node here hosts.
     #[message]
     fn audit(&self, ctx: &mut EntityContext<Self>) {
         ctx.ask::<Total>("all").total().then().audited();
@@ -636,13 +636,9 @@ fn call_waits_for_the_sagas_that_it_starts_and_names_missing_ones() {
 }
 
 #[test]
-fn ask_needs_the_type_of_its_recipient_or_a_client() {
+fn ask_needs_neither_the_type_of_its_recipient_nor_a_client() {
     simulation(1, transfer).run(0..1, async |sim| {
         let app = sim.node(0).await;
-        assert_error(app.accounts.get("ann").audit().await, "durable_client");
-
-        let start = sim.call(0, async |app| app.cluster.durable(|_| Total).await);
-        start.await.unwrap().unwrap();
         assert_eq!(app.accounts.get("ann").audit().await, Ok(()));
     });
 }

@@ -382,6 +382,13 @@ fn an_operators_deletion_has_the_effects_of_a_handlers() {
             for task in tasks {
                 assert_eq!(runtime.cancel_task(&task.id).await, Ok(true));
             }
+
+            sleep(Duration::from_secs(5)).await;
+            let outcomes = runtime.parked(10).await.unwrap();
+            assert_eq!(outcomes.len(), 3, "the tasks may have run");
+            for outcome in outcomes {
+                assert_eq!(runtime.discard_parked(&outcome.id).await, Ok(true));
+            }
             sim.settle().await;
 
             assert_error(

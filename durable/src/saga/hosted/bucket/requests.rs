@@ -204,7 +204,7 @@ impl SagaBucket {
             Action::Signal(name, value) => {
                 let mut definitions = self.catalog.definitions.iter();
                 let definition = definitions.find(|known| known.signal_step(&name).is_some());
-                let definition = definition.unwrap_or(self.catalog.current());
+                let definition = definition.unwrap_or_else(|| self.catalog.current());
 
                 let state = match outcome.signals.iter().find(|(other, _)| *other == name) {
                     Some((_, Some(step))) => {

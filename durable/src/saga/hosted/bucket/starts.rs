@@ -110,7 +110,10 @@ impl SagaBucket {
         Ok(saga)
     }
 
-    /// Checks that `input` repeats the `stored` one of a saga. Only one starter gets its outcome.
+    /// Checks that the start of `caller` repeats the one with the `stored` input and `starter`.
+    ///
+    /// A client or the inbox repeats a start by sending the same input. But the start of an entity
+    /// is stored, so only its redelivery is a repeat.
     pub(super) fn check_repeat(
         &self,
         stored: &[u8],
@@ -118,10 +121,15 @@ impl SagaBucket {
         input: &[u8],
         caller: &Caller,
     ) -> Result<(), Denial> {
-        if let Some(new) = caller.starter.as_deref().and_then(Starter::awaited_start) {
-            let old = starter.map(|starter| &starter.message);
-            let is_repeat = old.is_some_and(|old| old.sender == new.sender && old.id == new.id);
-            return is_repeat.then_some(()).ok_or(Denial::DuplicateId);
+        let of_entity = caller
+            .starter
+            .as_deref()
+            .filter(|new| !is_traced(Some(new)));
+        match (of_entity, starter) {
+            (Some(new), Some(old)) if new.is_redelivery_of(old) => return Ok(()),
+            // Format 1 has stored a starter only if that waits for the outcome.
+            (Some(Starter { callback: None, .. }), None) | (None, _) => {}
+            (Some(_), _) => return Err(Denial::DuplicateId),
         }
 
         let definition = self.catalog.current();
