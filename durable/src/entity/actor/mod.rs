@@ -16,6 +16,7 @@ mod request_traces;
 mod steps;
 mod task_control;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use greenroom::{Actor, ActorResult, Context, StopReason};
@@ -45,6 +46,8 @@ pub(crate) struct EntityActor {
     /// The end of the shard's feed after the last commit, if that is known.
     pub(super) feed_end: Option<u64>,
     pub(super) failed_rebuild: Option<Box<FailedRebuild>>,
+    /// Keys that have no record of a step: one range for each bucket of sagas that has sent one.
+    vacant_steps: Vec<Range<Vec<u8>>>,
     /// It is borrowed from the cache for one request, like `requests`.
     pub(super) activation: Option<Box<Activation>>,
     pub(super) requests: Option<Box<RequestFilter>>,
@@ -163,6 +166,7 @@ impl Actor for EntityActor {
 
 impl Drop for EntityActor {
     fn drop(&mut self) {
+        self.forget_vacant_steps();
         let states = &self.host.engine.node.memory.states;
         states.resize(ACTOR_SIZE + self.borrowed_size, 0);
     }
@@ -183,6 +187,7 @@ impl EntityActor {
             last_write: AwaitedWrite::Last,
             feed_end: None,
             failed_rebuild: None,
+            vacant_steps: Vec::new(),
             activation: None,
             requests: None,
             borrowed_size: 0,
@@ -201,6 +206,7 @@ impl EntityActor {
             self.last_write = AwaitedWrite::Last;
             self.feed_end = None;
             self.failed_rebuild = None;
+            self.forget_vacant_steps();
         }
 
         self.borrow_from_cache();

@@ -1,12 +1,16 @@
 //! How an [`EntityActor`] executes, resolves and compensates the step of a saga.
 
+use std::ops::Range;
+
 use super::EntityActor;
 use super::execution::accept;
 use crate::engine::Counter;
 use crate::entity::activation::handler::Origin;
 use crate::entity::definition::Output;
 use crate::shard::commit::Commit;
-use crate::store::records::{Address, DedupRecord, EntityKeys, KeySeed, StepOutcome, encode};
+use crate::store::records::{
+    Address, DedupRecord, EntityKeys, KeySeed, StepOutcome, decode, encode, successor,
+};
 use crate::wire::{Refusal, StepAction, StepId};
 use crate::workers::dedup::{SenderId, is_obsolete, read_dedup};
 
@@ -31,7 +35,8 @@ impl EntityActor {
             outcome,
         };
 
-        let mut stored = match read_dedup(&self.shard, key.clone()).await? {
+        let end = EntityKeys(&self.key).step(entity_type, sender_key, u64::MAX, u32::MAX);
+        let mut stored = match self.read_step(key.clone()..end).await? {
             Some(DedupRecord::Step { outcome, .. }) => Some(outcome),
             _ => None,
         };
@@ -97,6 +102,43 @@ impl EntityActor {
         Ok(outcome)
     }
 
+    /// Reads the record at the start of `keys`, which are those of a step and of all later steps
+    /// from its bucket.
+    ///
+    /// A bucket numbers its sagas in order, so most steps lie beyond all of its records. Once that
+    /// is known, they need no read, for which a backlog would wait once per step.
+    async fn read_step(&mut self, keys: Range<Vec<u8>>) -> Result<Option<DedupRecord>, Refusal> {
+        let mut known = self.vacant_steps.iter_mut();
+        if let Some(vacant) = known.find(|vacant| vacant.end == keys.end) {
+            if !vacant.contains(&keys.start) {
+                return read_dedup(&self.shard, keys.start).await;
+            }
+            vacant.start = successor(&keys.start);
+            return Ok(None);
+        }
+
+        let (engine, ownership) = (&self.host.engine, self.shard.ownership);
+        if engine.read(|engine| engine.has_unwritten_in(ownership, &keys))? {
+            return read_dedup(&self.shard, keys.start).await;
+        }
+
+        match self.shard.scan(keys.clone(), 1).await?.records.pop() {
+            Some((key, value)) if key == keys.start => Ok(Some(decode(&value)?)),
+            Some(_) => Ok(None),
+            None => {
+                let vacant = successor(&keys.start)..keys.end;
+                engine.node.memory.states.resize(0, size_of_range(&vacant));
+                self.vacant_steps.push(vacant);
+                Ok(None)
+            }
+        }
+    }
+
+    pub(super) fn forget_vacant_steps(&mut self) {
+        let size = self.vacant_steps.drain(..).map(|keys| size_of_range(&keys));
+        self.host.engine.node.memory.states.resize(size.sum(), 0);
+    }
+
     /// Returns whether this entity has started the saga of `step`, and has been deleted since.
     async fn has_outlived(&mut self, step: &StepId) -> Result<bool, Refusal> {
         let this = Address::entity(self.host.name(), &self.key);
@@ -108,6 +150,11 @@ impl EntityActor {
         let marks = self.activation.insert(activation).marks;
         Ok(marks.has_outlived(start.id))
     }
+}
+
+/// Returns the memory of `keys`. Both ends have about the same length.
+fn size_of_range(keys: &Range<Vec<u8>>) -> usize {
+    size_of_val(keys) + 2 * keys.end.len()
 }
 
 fn seed_of(step: &StepId, action: StepAction) -> KeySeed {
