@@ -246,10 +246,10 @@ impl Engine {
                 continue;
             }
 
-            let kind = if route.timer.is_some() {
-                "timer"
-            } else {
-                "message"
+            let kind = match (route.timer, is_parked) {
+                (None, _) => "message",
+                (Some(_), false) => "timer",
+                (Some(_), true) => "timer or an outcome",
             };
             let status = if is_parked { "parked" } else { "not delivered" };
             unfinished.push(format!(

@@ -640,6 +640,9 @@ fn ask_needs_neither_the_type_of_its_recipient_nor_a_client() {
     simulation(1, transfer).run(0..1, async |sim| {
         let app = sim.node(0).await;
         assert_eq!(app.accounts.get("ann").audit().await, Ok(()));
+
+        let start = sim.call(0, async |app| app.cluster.durable(|_| Total).await);
+        start.await.unwrap().unwrap();
     });
 }
 

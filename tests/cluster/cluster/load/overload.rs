@@ -109,8 +109,9 @@ fn fixed_limit(limit: usize) -> AdmissionConfig {
 }
 
 #[tokio::test(start_paused = true)]
-async fn clients_share_the_delay_of_a_hot_key() {
+async fn clients_share_the_delay_of_a_hot_key_under_an_upper_bound() {
     let (_node, orders) = sagas_with_hot_key().await;
+    orders.set_admission(&fixed_limit(16)).unwrap();
     let next = RefCell::new(0..1_500);
 
     let latencies = RefCell::new(Vec::new());
@@ -144,6 +145,7 @@ async fn clients_share_the_delay_of_a_hot_key() {
 #[tokio::test(start_paused = true)]
 async fn excess_sagas_are_refused_at_once_and_never_start() {
     let (node, orders) = sagas_with_hot_key().await;
+    orders.set_admission(&fixed_limit(16)).unwrap();
     let results = offer(700, 5, |order| {
         let orders = orders.clone();
         async move { run(&orders, order).await }
@@ -172,6 +174,33 @@ async fn excess_sagas_are_refused_at_once_and_never_start() {
         (admission.refused, admission.queued),
         (refused.len() as u64, 0)
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn run_is_refused_while_a_receiver_fails_but_start_is_not() {
+    let recovers_at = Instant::now() + 20 * SECOND;
+    let (_node, orders) = sagas(move |_| async move {
+        match Instant::now() < recovers_at {
+            true => Err(StepError::unknown("too many requests")),
+            false => Ok(()),
+        }
+    })
+    .await;
+
+    for order in 0..600 {
+        orders.start(order.to_string(), order).await.unwrap();
+    }
+    sleep(2 * SECOND).await;
+    let refused = run(&orders, 600).await;
+    assert!(
+        matches!(refused, Err(SagaError::Overloaded { .. })),
+        "{refused:?}"
+    );
+    assert_eq!(orders.status("600").await.unwrap(), None);
+    orders.start("601", 601).await.unwrap();
+
+    tokio::time::sleep_until(recovers_at + 10 * SECOND).await;
+    run(&orders, 600).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -249,14 +278,14 @@ async fn long_running_sagas_do_not_exclude_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn limit_rises_for_steps_that_are_slow_but_not_overloaded() {
+async fn steps_that_are_slow_but_not_overloaded_need_no_setting() {
     let (_node, orders) = sagas_that_take(SECOND / 2).await;
     let results = offer(80, 20, |order| {
         let orders = orders.clone();
         async move { run(&orders, order).await }
     });
 
-    for (result, latency) in &results.await[1_400..] {
+    for (result, latency) in &results.await {
         assert!(
             result.is_ok() && *latency < SECOND * 6 / 10,
             "{result:?} after {latency:?}"

@@ -18,6 +18,17 @@ fn work() -> Vec<(String, Action)> {
     ]
 }
 
+/// Discards the parked outcomes, and returns their number.
+async fn discard_outcomes(rig: &Rig<'_>) -> usize {
+    let runtime = &rig.sim.node(0).await.runtime;
+    let parked = runtime.parked(10).await.expect("the store works");
+    for outcome in &parked {
+        assert!(outcome.error.contains("erasure"), "{outcome:?}");
+        assert_eq!(runtime.discard_parked(&outcome.id).await, Ok(true));
+    }
+    parked.len()
+}
+
 #[test]
 #[cfg_attr(not(feature = "long"), ignore = "long")]
 fn work_runs_in_any_order_with_the_deletion_and_leaves_the_entity_deleted() {
@@ -38,9 +49,11 @@ fn work_runs_in_any_order_with_the_deletion_and_leaves_the_entity_deleted() {
                 rig.act(0, actions.clone()).await;
             }
             sleep(3 * SECOND).await;
+            let parked = discard_outcomes(&rig).await;
             rig.expect(&[]).await;
 
             let has_task = commands.concat().iter().any(|(name, _)| name == "task");
+            assert!(parked > usize::from(has_task), "{parked}");
             assert_eq!(rig.attempts("task"), usize::from(has_task));
             assert_eq!(rig.attempts("step"), 1);
         });
@@ -55,6 +68,8 @@ fn new_entity_does_not_see_the_tasks_of_the_deleted_one_also_after_a_crash() {
             .await;
         rig.act(0, [("a", Run("fail fail new".into()))]).await;
         rig.sim.inject_for(Crash(0), SECOND).await;
+        sleep(20 * SECOND).await;
+        assert_eq!(discard_outcomes(&rig).await, 1);
 
         rig.expect(&["a: fail fail new"]).await;
         let tasks = rig
