@@ -60,8 +60,9 @@ impl Cart {
     #[message]
     async fn meddle(&self, ctx: &mut EntityContext<Self>) -> (u32, String) {
         let bob = ctx.entity::<Self>("bob");
-        let error = bob.pay_back().request_id("1").await.unwrap_err();
-        (bob.get().await.unwrap(), error.to_string())
+        let changed = bob.pay_back().request_id("1").await;
+        let error = changed.expect_err("a handler can only read");
+        (bob.get().await.expect("a read works"), error.to_string())
     }
 }
 
