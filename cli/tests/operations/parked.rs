@@ -191,7 +191,7 @@ async fn start_gets_a_new_id_and_an_outcome_is_shown_but_neither_is_retried() {
     }
 
     let show = format!("parked show {outcome}");
-    assert_eq!(cli.json(&show).await["done"], BOB);
+    assert_eq!(cli.json(&show).await["done"]["value"], BOB);
     assert_printable(&cli.ok(&show).await);
     cli.ok(&format!("parked discard {outcome}")).await;
 
