@@ -5,12 +5,13 @@ use std::mem::take;
 use std::pin::pin;
 use std::sync::Arc;
 
-use futures::FutureExt;
-use futures::future::{BoxFuture, poll_immediate};
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use slab::Slab;
 use tokio::sync::{mpsc, watch};
 use tokio::task::coop::consume_budget;
+use tokio::time::{Instant, sleep};
 
 use super::bucket::{MAX_SLEEP, SagaBucket};
 use super::events::{Caller, CallerId, Effect, Event, Gate};
@@ -21,7 +22,6 @@ use crate::engine::BacklogLimit;
 use crate::handle::InvariantChecks;
 use crate::shard::state::AwaitedWrite;
 use crate::wire::{Refusal, Response, not_owned};
-use crate::workers::waiting::{Woken, next_event};
 
 /// How a job of the worker has ended.
 #[expect(clippy::large_enum_variant, reason = "most jobs end in an event")]
@@ -73,30 +73,35 @@ impl BucketWorker {
         let mut lost = pin!(shard.lost());
         self.follow_gate(gate)?;
 
+        // A tick that comes too early does nothing. So this timer is only ever brought forward,
+        // which saves registering one in each round.
+        let mut timer = pin!(sleep(MAX_SLEEP));
+
         loop {
-            let mut next_order = pin!(async {
-                tokio::select! {
-                    biased;
-                    () = &mut lost => Err(not_owned()),
-                    order = orders.recv() => order.ok_or_else(not_owned),
-                }
-            });
             let wake_at = self.bucket.wake_at();
             let wake_at = wake_at.and_then(|uptime| shard.engine.instant_of(uptime));
-            let (ended, order) = match next_event(&mut self.jobs, &mut next_order, wake_at).await {
+            if let Some(wake_at) = wake_at.filter(|at| *at < timer.deadline()) {
+                timer.as_mut().reset(wake_at);
+            }
+
+            let (ended, order) = tokio::select! {
+                biased;
+                () = &mut lost => return Err(not_owned()),
                 // A step that fails and is retried at once has a job ready in every round. So each
                 // round also takes an order, and counts against the budget of the task.
-                Woken::Job(ended) => {
+                Some(ended) = self.jobs.next() => {
                     consume_budget().await;
-                    (Some(ended), poll_immediate(next_order).await)
+                    (Some(ended), orders.try_recv().ok())
                 }
-                Woken::Signal(order) => (None, Some(order)),
-                Woken::Timeout => (Some(Ended::Event(Event::Tick)), None),
+                order = orders.recv() => (None, Some(order.ok_or_else(not_owned)?)),
+                () = &mut timer => {
+                    timer.as_mut().reset(Instant::now() + MAX_SLEEP);
+                    (Some(Ended::Event(Event::Tick)), None)
+                }
             };
 
             // A paused process can get here before it has noticed anything else.
             shard.check_lease()?;
-            let order = order.transpose()?;
             if let Some(ended) = ended {
                 self.on_ended(ended)?;
             }

@@ -13,12 +13,13 @@ use greenroom_protocols::internal::{Damage, Reserve, SnapshotFile};
 use parking_lot::Mutex;
 use serde::Serialize;
 
+use super::changes::Changes;
 use super::purge::PurgeStatus;
 use super::scratch::ScratchDirectory;
-use super::tree::{Changes, SharedCheckpoint, Tree, without_panic};
+use super::tree::{SharedCheckpoint, Tree, without_panic};
 
 /// The memory that a buffered change needs besides its key and value.
-const CHANGE_OVERHEAD: usize = 96;
+const CHANGE_OVERHEAD: usize = 128;
 
 /// How many times the size of the buffer its removals may free before it is written.
 const REMOVED_FACTOR: usize = 2;

@@ -18,6 +18,7 @@
 //! The tree is `lsm-tree`. A B-tree such as redb writes far more, because each batch touches the
 //! whole key range. fjall does not expose the files of a version, which a snapshot must link.
 
+mod changes;
 mod map;
 mod purge;
 mod reclaim;

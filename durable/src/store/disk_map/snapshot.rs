@@ -97,8 +97,8 @@ impl DiskMap {
             let (key, value) = entry.map_err(|error| CodecError::new(error.to_string()))?;
 
             let mut is_overridden = false;
-            while let Some((changed, change)) = changes.next_if(|(next, _)| **next <= key) {
-                is_overridden = *changed == key;
+            while let Some((changed, change)) = changes.next_if(|(next, _)| next.bytes <= key) {
+                is_overridden = changed.bytes == key;
                 block.push(changed, change.as_deref(), writer)?;
             }
             if !is_overridden {

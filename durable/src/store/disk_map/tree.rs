@@ -22,6 +22,7 @@ use lsm_tree::{
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::changes::Changes;
 use super::purge::{Purge, PurgeStatus, Step, Target};
 use super::reclaim::{MAX_STEP_SIZE, Reclamation};
 use super::scratch::ScratchDirectory;
@@ -62,9 +63,6 @@ const LATEST: SeqNo = SeqNo::MAX;
 const CURRENT: &str = "current";
 
 const TABLES: &str = "tables";
-
-/// Changes by key. `None` is a removal. The tree takes these slices without copying them.
-pub(super) type Changes = BTreeMap<Slice, Option<Slice>>;
 
 /// An LSM tree in a scratch directory.
 pub(super) struct Tree {
@@ -267,8 +265,8 @@ impl Tree {
             let mut table = tree.ingestion().map_err(io_error)?;
             for (key, value) in changes {
                 let written = match value {
-                    Some(value) => table.write(key.clone(), value.clone()),
-                    None => table.write_tombstone(key.clone()),
+                    Some(value) => table.write(key.bytes.clone(), value.clone()),
+                    None => table.write_tombstone(key.bytes.clone()),
                 };
                 written.map_err(io_error)?;
             }
@@ -633,7 +631,12 @@ mod tests {
         tree.compactor = mpsc::sync_channel(1).0;
 
         let write = |keys: std::ops::Range<u32>, len: Option<usize>, removed_size| {
-            let change = |key: u32| (key.to_be_bytes().into(), len.map(|len| vec![1; len].into()));
+            let change = |key: u32| {
+                (
+                    key.to_be_bytes()[..].into(),
+                    len.map(|len| vec![1; len].into()),
+                )
+            };
             tree.write(&keys.map(change).collect(), removed_size)
                 .unwrap();
             tree.files.is_sparse()
