@@ -223,15 +223,13 @@ impl OpenCall {
             return Err(self.state.build_rejected(&self.shared, &rejection));
         }
 
+        // Even if the error is no failure, which an outer call could not tell by itself.
         self.finish(classification, retry_after);
-        if may_answer_repeat {
-            nesting::report(InnerResult {
-                may_answer_repeat,
-                ..self
-                    .state
-                    .result(&self.shared, classification.outcome(), retry_after)
-            });
-        }
+        let outcome = classification.outcome();
+        nesting::report(InnerResult {
+            may_answer_repeat,
+            ..self.state.result(&self.shared, outcome, retry_after)
+        });
         Ok(classification)
     }
 

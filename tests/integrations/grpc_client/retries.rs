@@ -248,7 +248,7 @@ async fn status_after_the_headers_is_no_failure_for_an_outer_pipeline() {
     };
 
     assert!(tokio::join!(call, answer).0.is_err());
-    assert_eq!(recorded(&outer), (0, 0));
+    assert_eq!(recorded(&outer), (1, 0));
 }
 
 #[tokio::test]
