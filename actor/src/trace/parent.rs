@@ -60,19 +60,21 @@ impl TraceParent {
         };
 
         let (high, low) = trace_id.split_at_checked(16)?;
-        let is_hex = |part: &str, length| {
-            part.len() == length && part.bytes().all(|byte| byte.is_ascii_hexdigit())
-        };
+        let is_digit = |byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+        let is_hex = |part: &str, length| part.len() == length && part.bytes().all(is_digit);
         if !is_hex(trace_id, 32) || !is_hex(span_id, 16) || !is_hex(flags, 2) {
             return None;
         }
 
         let parse_hex = |part| u64::from_str_radix(part, 16).ok();
-        Some(Self {
+        let parent = Self {
             trace_id: [parse_hex(high)?, parse_hex(low)?],
             span_id: parse_hex(span_id)?,
             flags: u8::from_str_radix(flags, 16).ok()?,
-        })
+        };
+
+        // The standard forbids these IDs.
+        (parent.trace_id() != 0 && parent.span_id != 0).then_some(parent)
     }
 }
 
@@ -99,6 +101,9 @@ mod tests {
 
         for invalid in [
             "",
+            "00-00000000000000000000000000000000-00f067aa0ba902b7-01",
+            "00-4bf92f3577b34da6a3ce929d0e0e4736-0000000000000000-01",
+            "00-4BF92F3577B34DA6A3CE929D0E0E4736-00f067aa0ba902b7-01",
             "00-4bf9-00f067aa0ba902b7-01",
             "01-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01",
             "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01-x",
