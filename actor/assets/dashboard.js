@@ -5,6 +5,11 @@ const POLL_INTERVAL_MS = 1000, TIMEOUT_MS = 10000;
 // The lists of the whole cluster read all shards.
 const DETAILS_INTERVAL_MS = 5000;
 const HISTORY_PAGE = 50;
+// A paused node keeps its connections open, so only the age of its last answer shows that.
+const STALE_AFTER_MS = 3000;
+// A handler that has run for this long counts as stuck.
+const STUCK_AFTER_MS = 1000;
+const BUSIEST_COUNT = 8;
 const $ = id => document.getElementById(id);
 
 // The token is only in memory, so that no other page of the same origin can read it.
@@ -13,6 +18,8 @@ let token = null, isCluster = false;
 let selectedSaga = null, selectedEntity = null;
 /** The time of the previous list of actors, and how many messages each had handled. */
 let previous = { time: 0, handled: new Map() };
+/** When the figures on the page were current, and why the last refresh has failed, if it has. */
+let refreshedAt = Date.now(), refreshError = null;
 
 function element(tag, properties, ...children) {
   const node = Object.assign(document.createElement(tag), properties);
@@ -105,6 +112,13 @@ function renderActors({ system, actors, count, cycles, dead_letters }) {
   ];
   table('actors', headings, actors.filter(actor => !actor.is_internal).map(cells));
   table('internal-actors', headings, actors.filter(actor => actor.is_internal).map(cells));
+
+  const isFull = actor => actor.queued === actor.capacity;
+  const isStuck = actor => inCycle.has(actor.path) || actor.handler_age_ms >= STUCK_AFTER_MS;
+  const pressure = actor => [isStuck(actor), isFull(actor), actor.queued, rate(actor), actor.handled].map(Number);
+  const byPressure = (a, b) => pressure(b).map((value, index) => value - pressure(a)[index]).find(Boolean) ?? 0;
+  const busiest = actors.filter(actor => !actor.is_internal && pressure(actor).some(Boolean)).sort(byPressure);
+  table('busiest', headings, busiest.slice(0, BUSIEST_COUNT).map(actor => [actor.path, ...cells(actor).slice(1)]));
   previous = { time, handled: new Map(actors.map(actor => [actor.id, actor.handled])) };
 }
 
@@ -206,9 +220,21 @@ async function refresh() {
     $('details').hidden = !(isCluster && token);
     if (isCluster) renderCluster(state);
     renderActors(actors);
+    refreshedAt = Date.now();
+    refreshError = null;
   } catch (error) {
-    show('status', bad(`the node does not respond, so this page is out of date (${error.message})`));
+    refreshError = error;
   }
+  markStale();
+}
+
+/** Greys the figures out once they are old, and says how old. */
+function markStale() {
+  const age = Date.now() - refreshedAt, isStale = refreshError !== null || age > STALE_AFTER_MS;
+  document.body.classList.toggle('stale', isStale);
+  if (!isStale) return;
+  const cause = refreshError ? ` (${refreshError.message})` : '';
+  show('status', bad(`the node does not respond${cause}, so the figures are ${Math.round(age / 1000)} s old`));
 }
 
 async function refreshDetails() {
@@ -252,3 +278,4 @@ addEventListener('submit', async event => {
 $('lock').addEventListener('click', () => location.reload());
 repeat(refresh, POLL_INTERVAL_MS);
 repeat(refreshDetails, DETAILS_INTERVAL_MS);
+repeat(markStale, POLL_INTERVAL_MS / 2);

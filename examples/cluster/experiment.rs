@@ -28,6 +28,9 @@ const LONG_FAULT_THRESHOLD: Duration = Duration::from_secs(10);
 /// Interval between dashboard updates.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
+/// The age at which the report of a node no longer counts. It sends four per second.
+const MAX_REPORT_AGE: Duration = Duration::from_millis(1_500);
+
 /// The number of recent events that the dashboard shows.
 const MAX_EVENTS: usize = 100;
 
@@ -46,6 +49,8 @@ pub struct Experiment {
     pub recovery_times: RecoveryTimes,
     /// The leader observed for each log and term.
     leaders: BTreeMap<(String, u64), String>,
+    /// When each node has last reported its status.
+    reported_at: BTreeMap<usize, Instant>,
     state: DashboardState,
     started_at: Instant,
     last_refresh: Instant,
@@ -66,6 +71,7 @@ impl Experiment {
             initial_totals: Totals::default(),
             recovery_times: RecoveryTimes::default(),
             leaders: BTreeMap::new(),
+            reported_at: BTreeMap::new(),
             state: DashboardState::default(),
             started_at: Instant::now(),
             last_refresh: Instant::now(),
@@ -169,6 +175,7 @@ impl Experiment {
         }
         self.state.invariants_hold = None;
         self.deployment.set_fault(fault, action).await?;
+        self.refresh_dashboard();
 
         if self.deployment.active_faults.is_empty() {
             self.log_event("checking the invariants; further faults wait for the result");
@@ -188,6 +195,8 @@ impl Experiment {
             .recv_status(timeout.min(REFRESH_INTERVAL))
             .await;
 
+        self.reported_at
+            .extend(sender.map(|node| (node, Instant::now())));
         let status = sender.and_then(|node| self.deployment.nodes.status(node));
         for (log, leader) in status.iter().flat_map(|report| &report.cluster.logs) {
             let Some(LeaderInfo { node, term, .. }) = leader else {
@@ -239,6 +248,7 @@ impl Experiment {
         self.state.nodes = (0..self.node_count())
             .map(|node| self.node_view(node))
             .collect();
+        self.state.is_read_only = dashboard.is_read_only;
         self.state.faults.clone_from(&self.deployment.active_faults);
 
         let mut stats = self.load.stats();
@@ -264,7 +274,8 @@ impl Experiment {
 
         let mut seen_by = 0;
         let mut suspected_by = 0;
-        for status in self.statuses_except(node) {
+        let others = (0..self.node_count()).filter(|other| *other != node);
+        for status in others.filter_map(|other| self.current_status(other)) {
             match status.cluster.members.get(&process.name) {
                 Some(member_state) if member_state == "alive" => seen_by += 1,
                 Some(_) => suspected_by += 1,
@@ -277,9 +288,24 @@ impl Experiment {
             fault: self.deployment.fault_label(node).to_owned(),
             seen_by,
             suspected_by,
-            is_leader: self.leader() == Some(node),
+            is_leader: self.leader() == Some(node) && self.claims_leadership(node),
             status: process.status.clone(),
         }
+    }
+
+    /// Returns the status of `node`, unless it has fallen silent.
+    fn current_status(&self, node: usize) -> Option<&NodeStatus> {
+        let is_current = self.reported_at.get(&node)?.elapsed() < MAX_REPORT_AGE;
+        self.deployment.nodes.status(node).filter(|_| is_current)
+    }
+
+    /// Returns whether `node` still says that it leads. The others name a leader that they have
+    /// lost for a while.
+    fn claims_leadership(&self, node: usize) -> bool {
+        let name = &self.deployment.nodes.nodes()[node].name;
+        let logs = self.current_status(node).map(|status| &status.cluster.logs);
+        let mut leaders = logs.into_iter().flat_map(BTreeMap::values).flatten();
+        leaders.any(|leader| leader.node == *name)
     }
 
     /// Returns the latest status of each running node other than `excluded`.

@@ -140,8 +140,8 @@ struct Args {
     /// Port of the dashboard on 127.0.0.1.
     #[arg(long, default_value_t = 8080)]
     port: u16,
-    /// The token that the dashboard needs to inject faults. Default: a random one, which is
-    /// printed. With --chaos or --script, the dashboard is read-only.
+    /// The token with which the dashboards inject faults and show keys. Default: a random one,
+    /// which is printed. With --chaos or --script, the dashboard is read-only.
     #[arg(long, conflicts_with_all = ["chaos", "script"])]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     token: Option<String>,
@@ -166,7 +166,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
 
     let nodes = args.nodes.into();
-    let config = args.backend.config()?;
+    let mut config = args.backend.config()?;
     let orders = load_orders(args.orders)?;
 
     let mut schedule = match args.script {
@@ -178,6 +178,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
     };
 
     let access = Access::new(args.token, schedule.is_some())?;
+    if let Some(token) = access.token() {
+        config.toml += &format!("admin.token = {}\n", serde_json::json!(token));
+    }
+
     let dashboard = if args.headless {
         None
     } else {

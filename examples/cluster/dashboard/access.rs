@@ -2,6 +2,8 @@
 
 use std::net::SocketAddr;
 
+use greenroom::AdminToken;
+
 /// The token that fault requests must carry, and where it came from.
 pub enum Access {
     /// All fault requests are rejected.
@@ -17,6 +19,8 @@ impl Access {
             return Ok(Self::ReadOnly);
         }
         if let Some(token) = token {
+            let checked = token.parse::<AdminToken>();
+            checked.map_err(|error| format!("invalid --token: {}", error.reason()))?;
             return Ok(Self::Given(token));
         }
 
@@ -38,11 +42,16 @@ impl Access {
         }
     }
 
+    /// Returns the token, which is also the admin token of the nodes.
+    pub fn token(&self) -> Option<&str> {
+        match self {
+            Self::ReadOnly => None,
+            Self::Given(token) | Self::Generated(token) => Some(token),
+        }
+    }
+
     /// Returns whether a request that carries `token` may inject faults.
     pub fn allows(&self, token: Option<&str>) -> bool {
-        match self {
-            Self::ReadOnly => false,
-            Self::Given(expected) | Self::Generated(expected) => token == Some(expected.as_str()),
-        }
+        token.is_some() && token == self.token()
     }
 }

@@ -32,6 +32,7 @@ use crate::fault::{Fault, FaultAction, FaultKind};
 /// A handle to the dashboard's HTTP server.
 pub struct Dashboard {
     pub state: watch::Sender<DashboardState>,
+    pub is_read_only: bool,
     fault_requests: mpsc::Receiver<(Fault, FaultAction)>,
 }
 
@@ -63,7 +64,8 @@ impl Dashboard {
 
         let link = access.link(listener.local_addr()?);
         println!("dashboard listening on {link}");
-        if let Access::ReadOnly = access {
+        let is_read_only = access.token().is_none();
+        if is_read_only {
             println!("the dashboard is read-only, because --chaos or --script injects the faults");
         }
 
@@ -75,10 +77,7 @@ impl Dashboard {
             access: Arc::new(access),
         };
 
-        let script = (
-            [(header::CONTENT_TYPE, "text/javascript")],
-            include_str!("uplot.js"),
-        );
+        let script = |text| get(async move || ([(header::CONTENT_TYPE, "text/javascript")], text));
         let style = (
             [(header::CONTENT_TYPE, "text/css")],
             concat!(
@@ -89,7 +88,8 @@ impl Dashboard {
 
         let routes = Router::new()
             .route("/", get(async || Html(include_str!("index.html"))))
-            .route("/uplot.js", get(async move || script))
+            .route("/uplot.js", script(include_str!("uplot.js")))
+            .route("/overview.js", script(include_str!("overview.js")))
             .route("/style.css", get(async move || style))
             .route("/state", get(state_events))
             .route("/targets", get(targets))
@@ -99,6 +99,7 @@ impl Dashboard {
 
         Ok(Self {
             state,
+            is_read_only,
             fault_requests,
         })
     }

@@ -1,4 +1,4 @@
-//! The state sent to the browser. The script in `index.html` reads these fields by name.
+//! The state sent to the browser. `overview.js` reads these fields by name.
 
 use serde::Serialize;
 
@@ -10,6 +10,7 @@ use crate::status::NodeStatus;
 #[derive(Clone, Default, Serialize)]
 pub struct DashboardState {
     pub nodes: Vec<NodeView>,
+    pub is_read_only: bool,
     /// The active faults.
     pub faults: Vec<Fault>,
     /// Numbers of completed and compensated orders since the program started.

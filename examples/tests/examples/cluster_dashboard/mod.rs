@@ -145,7 +145,7 @@ async fn check_history_survives_reload(browser: &WebDriver) -> WebDriverResult<(
 }
 
 /// Checks the `Cluster::dashboard` of a restarted node, which is nested under a prefix.
-async fn check_embedded_dashboard(browser: &WebDriver) -> WebDriverResult<()> {
+async fn check_embedded_dashboard(browser: &WebDriver, token: &str) -> WebDriverResult<()> {
     click(browser, "#nodes tr:nth-child(2) button").await?;
     wait_for_text(browser, "#selected-node", "The dashboard of node-2").await?;
     browser.enter_frame(0).await?;
@@ -160,13 +160,47 @@ async fn check_embedded_dashboard(browser: &WebDriver) -> WebDriverResult<()> {
         ("#transactions", "default"),
         ("#participants", "wallet-node-2"),
         ("#breakers", "bank"),
+        ("#busiest", "GatewayMsg"),
         ("#actors", "GatewayMsg"),
         ("#internal-actors", "DriverMsg"),
     ] {
         wait_for_text(browser, selector, text).await?;
     }
 
+    let field = browser.find(By::Id("token")).await?;
+    field.send_keys(token + Key::Enter).await?;
+    wait_for_text(browser, "#details", "History of an entity").await?;
+    wait_for_text(browser, "#actors", "gateway").await?;
+
     browser.enter_default_frame().await
+}
+
+/// Checks that the rows show a cut link, and no leader during a power loss.
+async fn check_states_without_a_dead_node(browser: &WebDriver) -> WebDriverResult<()> {
+    click(browser, "#partition-1").await?;
+    wait_for_text(browser, "#nodes tr:nth-child(2)", "no link to node-1").await?;
+
+    click(browser, "#power-loss").await?;
+    wait_for_text(browser, "#power-loss", "restore the power").await?;
+    let nodes = browser.find(By::Id("nodes")).await?.text().await?;
+    assert!(!nodes.contains('★'), "{nodes}");
+
+    click(browser, "#partition-1").await?;
+    click(browser, "#power-loss").await?;
+    wait_for_text(browser, "#invariants", "invariants hold").await
+}
+
+/// Checks that the chart follows a narrow window, and that no button is cut off.
+async fn check_narrow_window(browser: &WebDriver) -> WebDriverResult<()> {
+    let script = "const fits = it => it.getBoundingClientRect().right <= innerWidth;
+        return [...document.querySelectorAll('.fault, canvas')].every(fits);";
+
+    for width in [640, 1280] {
+        browser.set_window_rect(0, 0, width, 1150).await?;
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(browser.execute(script, Vec::new()).await?.json(), true);
+    }
+    Ok(())
 }
 
 /// Sends an HTTP request from the page and returns the response's status and body.
@@ -220,7 +254,7 @@ async fn dashboard_shows_killed_member_without_mouse_or_color_slow() -> Result<(
 
     let mut cluster = Process::spawn(cluster.stdout(Stdio::piped()));
     let link = cluster.wait_for_line("dashboard listening on ");
-    let (address, _) = link.split_once('#').ok_or("the link has no token")?;
+    let (address, token) = link.split_once("#token=").ok_or("the link has no token")?;
 
     browser.goto(address).await?;
     wait_for_text(&browser, "#nodes tr:nth-child(5)", "✓ node-5").await?;
@@ -229,6 +263,7 @@ async fn dashboard_shows_killed_member_without_mouse_or_color_slow() -> Result<(
         !kill.is_enabled().await?,
         "fault injection requires a token"
     );
+    wait_for_text(&browser, "#notice", "disabled without a token").await?;
 
     browser.goto(&link).await?;
     wait_for_text(&browser, "#nodes", "★").await?;
@@ -241,7 +276,7 @@ async fn dashboard_shows_killed_member_without_mouse_or_color_slow() -> Result<(
     press_with_keyboard(&browser, "kill-3").await?;
 
     // No state is conveyed by color alone.
-    wait_for_text(&browser, "#kill-3[aria-pressed=true]", "").await?;
+    wait_for_text(&browser, "#kill-3[aria-pressed=true]", "restart").await?;
     wait_for_text(&browser, "#nodes tr:nth-child(3)", "✗ node-3").await?;
     wait_for_text(&browser, "#nodes tr:nth-child(3)", "seen by 0").await?;
     wait_for_text(&browser, "#events", "fault injected: kill node-3").await?;
@@ -264,8 +299,10 @@ async fn dashboard_shows_killed_member_without_mouse_or_color_slow() -> Result<(
     wait_for_text(&browser, "#invariants", "invariants hold").await?;
 
     check_history_survives_reload(&browser).await?;
-    check_embedded_dashboard(&browser).await?;
+    check_embedded_dashboard(&browser, token).await?;
+    check_narrow_window(&browser).await?;
     assert_no_errors(&browser).await?;
+    check_states_without_a_dead_node(&browser).await?;
 
     let kill = r#"{ "fault": "kill", "node": 1, "active": true }"#;
     assert_eq!(
@@ -281,6 +318,12 @@ async fn dashboard_shows_killed_member_without_mouse_or_color_slow() -> Result<(
         .ok_or("expected five targets")?;
     browser.goto(format!("http://{node}/metrics")).await?;
     wait_for_text(&browser, "pre", "greenroom_mailbox_max_utilization_ratio").await?;
+
+    browser.goto(&link).await?;
+    wait_for_text(&browser, "#nodes", "★").await?;
+    drop(cluster);
+    wait_for_text(&browser, ".stale #invariants", "s old").await?;
+    wait_for_text(&browser, "#kill-3:disabled", "").await?;
 
     Ok(browser.quit().await?)
 }
