@@ -109,7 +109,11 @@ async fn save(
     connection: &Connection,
     output: &Output,
 ) -> Result<BackupInfo> {
-    let client = connection.client()?;
+    ensure!(
+        connection.database.url.is_none(),
+        "a cluster on PostgreSQL alone has all of its data there; save it with `pg_dump`"
+    );
+    let client = connection.http_client()?;
 
     let exists = || {
         let path = path.display();

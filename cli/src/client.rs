@@ -8,10 +8,14 @@ use std::{env, fs};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
 use greenroom::AdminToken;
+use greenroom::postgres::Postgres;
 use greenroom::unstable::admin::ErrorBody;
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use reqwest::{Certificate, Method, Response, StatusCode, Url, redirect};
 use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+
+use crate::database::{Database, URL_VARIABLE};
 
 /// The environment variable for the token. It has no flag, because other users can see arguments.
 const TOKEN_VARIABLE: &str = "GREENROOM_TOKEN";
@@ -26,6 +30,8 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Args)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Connection {
+    #[command(flatten)]
+    pub(crate) database: Database,
     /// The admin API of any node, such as `https://shop-1:7100`
     #[arg(long, global = true, env = "GREENROOM_ENDPOINT", value_name = "URL")]
     #[arg(hide_env_values = true)]
@@ -40,7 +46,7 @@ pub(crate) struct Connection {
     /// Accept any certificate from the CA, whatever its host names
     #[arg(long, global = true)]
     no_verify_hostname: bool,
-    /// Allow sending the token to another host without TLS
+    /// Allow sending the token to another host without TLS, or a database that is not authenticated
     #[arg(long, global = true)]
     insecure: bool,
     /// How long to wait for a response, or for a node to become drained or ready
@@ -50,8 +56,18 @@ pub(crate) struct Connection {
 }
 
 pub(crate) struct Client {
-    http: reqwest::Client,
+    transport: Transport,
+    /// With a database, only its path and its query are sent.
     endpoint: Url,
+}
+
+enum Transport {
+    Http(reqwest::Client),
+    Database {
+        database: Database,
+        postgres: Box<Postgres>,
+        timeout: Duration,
+    },
 }
 
 /// The error for a wrong token, which waiting cannot correct.
@@ -84,6 +100,34 @@ fn read_token_file(path: &Path) -> Result<String> {
 
 impl Connection {
     pub(crate) fn client(&self) -> Result<Client> {
+        let of_nodes = || {
+            env::var(URL_VARIABLE)
+                .ok()
+                .filter(|_| self.endpoint.is_none())
+        };
+        let Some(url) = self.database.url.clone().or_else(of_nodes) else {
+            return self.http_client();
+        };
+
+        let postgres = Postgres::new(&url)?;
+        let transport = Transport::Database {
+            database: self.database.clone(),
+            postgres: Box::new(if self.insecure {
+                postgres.trusting_network()
+            } else {
+                postgres
+            }),
+            timeout: self.timeout,
+        };
+        let endpoint = Url::parse("http://cluster").expect("the URL is valid");
+        Ok(Client {
+            transport,
+            endpoint,
+        })
+    }
+
+    /// Returns a client of the endpoint.
+    pub(crate) fn http_client(&self) -> Result<Client> {
         let endpoint = self.endpoint()?;
         let headers = HeaderMap::from_iter([(AUTHORIZATION, self.authorization()?)]);
         let mut http = reqwest::Client::builder()
@@ -114,12 +158,18 @@ impl Connection {
         }
 
         let http = http.build().context("cannot set up TLS; check --ca")?;
-        Ok(Client { http, endpoint })
+        Ok(Client {
+            transport: Transport::Http(http),
+            endpoint,
+        })
     }
 
     fn endpoint(&self) -> Result<Url> {
         let Some(text) = &self.endpoint else {
-            bail!("no endpoint; give a node's `admin.listen` in --endpoint or GREENROOM_ENDPOINT");
+            bail!(
+                "no endpoint; give a node's `admin.listen` in --endpoint or GREENROOM_ENDPOINT, or \
+                 for a cluster on PostgreSQL alone, its database in --postgres"
+            );
         };
 
         // Errors quote the endpoint. The text is checked, because a password with a slash or a `#`
@@ -204,12 +254,21 @@ impl Client {
             url.query_pairs_mut().extend_pairs(query);
         }
 
-        let response = self
-            .http
-            .request(method, url)
-            .send()
-            .await
-            .map_err(|error| self.explain(error))?;
+        let response = match &self.transport {
+            Transport::Http(http) => {
+                let response = http.request(method, url).send().await;
+                response.map_err(|error| self.explain(error))?
+            }
+            Transport::Database {
+                database,
+                postgres,
+                timeout: limit,
+            } => {
+                let uri = format!("{}?{}", url.path(), url.query().unwrap_or_default());
+                let response = timeout(*limit, database.send(postgres, &method, &uri)).await;
+                response.context("no response in time; a change may still take effect")??
+            }
+        };
 
         let status = response.status();
         if status.is_success() {

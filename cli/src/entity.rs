@@ -2,16 +2,16 @@
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
-use greenroom::unstable::durable::EntityInfo;
+use greenroom::unstable::admin::EntityDetails;
 use reqwest::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::client::Connection;
 use crate::output::{Output, printable};
 
 #[derive(Subcommand)]
 pub(crate) enum Entity {
-    /// Print the state, the timers and the tasks as JSON, or what is stored if loading fails
+    /// Print the state, the timers, the tasks and what the entity waits for, as JSON
     Show(Address),
     /// Compute the state again from all events, and replace the snapshot
     Rebuild(Address),
@@ -43,16 +43,17 @@ impl Entity {
 
         let (method, path, action, done) = match self {
             Self::Show(_) => {
-                let info: EntityInfo<Value> = client.call(Method::GET, &["entity"], &query).await?;
+                let details: EntityDetails = client.call(Method::GET, &["entity"], &query).await?;
+                let info = &details.info;
                 if let Some(error) = &info.error {
                     output.warn(&format!("showing only what is stored: {error}"));
                 }
 
                 if info.is_truncated {
-                    output.warn("the entity has more timers or tasks than are shown");
+                    output.warn("the entity may have more timers, tasks or waits than are shown");
                 }
 
-                return Output::JSON.print(&info, String::new);
+                return Output::JSON.print(&details, String::new);
             }
             Self::Rebuild(_) => (
                 Method::POST,

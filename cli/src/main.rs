@@ -5,6 +5,7 @@ mod backup;
 mod bench;
 mod certs;
 mod client;
+mod database;
 mod drain;
 mod entity;
 mod history;
@@ -17,8 +18,10 @@ mod parked;
 mod projections;
 mod sagas;
 mod shards;
+mod sql;
 mod status;
 mod tasks;
+mod timers;
 mod transactions;
 mod transfer;
 mod verify;
@@ -73,10 +76,13 @@ enum Command {
     /// List, retry or cancel the tasks of durable entities, or pause and resume all work
     #[command(subcommand)]
     Tasks(tasks::Tasks),
+    /// Cancel the timers for which the running release has no handler
+    #[command(subcommand)]
+    Timers(timers::Timers),
     /// List, pause, resume, rebuild or remove the projections of durable entities
     #[command(subcommand)]
     Projections(projections::Projections),
-    /// List, show, resume or cancel sagas
+    /// List, show, resume, cancel or erase sagas
     #[command(subcommand)]
     Sagas(sagas::Sagas),
     /// List or resolve in-doubt transactions
@@ -100,6 +106,9 @@ enum Command {
     ForceNewCluster(backup::Target),
     /// Accept the database of a cluster on PostgreSQL alone after a restore, and pause its work
     RaiseClusterId(transfer::RaiseClusterId),
+    /// Print the SQL that creates the tables, for your own migrations
+    #[command(subcommand)]
+    Sql(sql::Sql),
     /// Read the journals of a stopped node
     #[command(subcommand)]
     Journal(journal::Journal),
@@ -126,6 +135,7 @@ async fn main() -> ExitCode {
         Command::Entity(command) => command.run(connection, &output).await,
         Command::History(command) => command.run(connection, &output).await,
         Command::Tasks(command) => command.run(connection, &output).await,
+        Command::Timers(command) => command.run(connection, &output).await,
         Command::Parked(command) => command.run(connection, &output).await,
         Command::Projections(command) => command.run(connection, &output).await,
         Command::Sagas(command) => command.run(connection, &output).await,
@@ -135,14 +145,17 @@ async fn main() -> ExitCode {
         Command::Verify(command) => command.run(connection, &output).await,
         Command::Backup(command) => command.run(connection, &output).await,
         Command::ForceNewCluster(target) => target.force_new_cluster(&output).await,
-        Command::Export(command) => command.run(&output).await,
-        Command::Import(command) => command.run(&output).await,
-        Command::RaiseClusterId(command) => command.run(&output).await,
+        Command::Export(command) => command.run(&connection.database, &output).await,
+        Command::Import(command) => command.run(&connection.database, &output).await,
+        Command::RaiseClusterId(command) => command.run(&connection.database, &output).await,
+        Command::Sql(command) => command.run(&connection.database, &output),
         Command::Journal(command) => command.run(&output),
         Command::Certs(command) => command.run(&output),
         // It has a runtime of its own, with the chosen number of threads.
         Command::Bench(command) => tokio::task::block_in_place(|| command.run(&output)),
     };
+
+    connection.database.close().await;
 
     match result {
         Ok(()) => ExitCode::SUCCESS,

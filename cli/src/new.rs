@@ -176,6 +176,11 @@ fn fill_in(template: &str, name: &str, checkout: Option<&str>) -> String {
         None => format!("version = {:?}", env!("CARGO_PKG_VERSION")),
     };
 
+    let command = match checkout {
+        Some(path) => format!("--path {path}/cli"),
+        None => format!("greenroom-cli --version {}", env!("CARGO_PKG_VERSION")),
+    };
+
     // Kubernetes allows no underscore in a name, and no hyphen at its end.
     let label = name.replace('_', "-");
 
@@ -184,6 +189,7 @@ fn fill_in(template: &str, name: &str, checkout: Option<&str>) -> String {
         .replace("@NAME@", name)
         .replace("@LABEL@", label.trim_end_matches('-'))
         .replace("@GREENROOM@", &dependency)
+        .replace("@COMMAND@", &command)
         .replace(" @CHECKOUT_ONLY@", "")
         .replace("@CHECKOUT@", checkout.unwrap_or_default())
         // The template is its own previous release. A service needs a copy that stays.

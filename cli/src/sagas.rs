@@ -31,6 +31,8 @@ pub(crate) enum Sagas {
         #[arg(long, conflicts_with_all = ["name", "id"])]
         all: bool,
     },
+    /// Erase the input, the results and the history of a finished saga; cannot be undone
+    Erase(Saga),
     /// Record an outcome without running any more steps or compensations
     ForceFinish {
         #[command(flatten)]
@@ -67,6 +69,7 @@ impl Sagas {
                 return output.print(&timeline, || show(&timeline));
             }
             Self::Resume(Saga { name, id }) => (name, id, "resume", "resumed"),
+            Self::Erase(Saga { name, id }) => (name, id, "erase", "erased"),
             Self::Cancel(Saga { name, id }) => {
                 (name, id, "cancel", "requested the cancellation of")
             }

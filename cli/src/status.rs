@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use greenroom::unstable::admin::{NodeStatus, Role};
+use greenroom::unstable::admin::{NodeStatus, PauseReason, Role};
 use tokio::time::{Instant, sleep};
 
 use crate::client::{Connection, POLL_INTERVAL, Unauthorized, on_node};
@@ -46,14 +46,28 @@ impl Status {
     }
 }
 
-/// Returns one word for the state of a node that responds.
+/// Returns the state of a node that responds.
 pub(crate) fn state(status: &NodeStatus) -> &'static str {
     if status.is_draining {
         "drained"
-    } else if status.not_ready.is_empty() {
-        "ready"
-    } else {
+    } else if !status.not_ready.is_empty() {
         "not ready"
+    } else if status.pause.is_some() {
+        "ready, but paused"
+    } else {
+        "ready"
+    }
+}
+
+const fn describe_pause(reason: PauseReason) -> &'static str {
+    match reason {
+        PauseReason::Operator => {
+            "an operator has paused the timers, tasks and sagas until `greenroom tasks resume`"
+        }
+        PauseReason::Restore => {
+            "the timers, tasks and sagas are paused after a restore; check `greenroom in-doubt`, \
+             and then run `greenroom tasks resume`"
+        }
     }
 }
 
@@ -64,6 +78,7 @@ fn describe(status: &NodeStatus) -> String {
 
     let mut lines = vec![format!("{node} of cluster {cluster:?} is {state}")];
     lines.extend(status.not_ready.iter().map(|reason| format!("- {reason}")));
+    lines.extend(status.pause.map(|reason| describe_pause(reason).to_owned()));
     lines.push(format!(
         "shards: {} on this node, {} without an owner\n",
         status.shards, status.unassigned_shards

@@ -1,6 +1,5 @@
 //! `greenroom export` and `import`, which move a stopped service to another store or shard count,
-//! and
-//! `greenroom raise-cluster-id`. They work on the data that the service's configuration names.
+//! and `greenroom raise-cluster-id`. They work on the data that the service's configuration names.
 
 use std::path::{Path, PathBuf};
 
@@ -8,9 +7,12 @@ use anyhow::Result;
 use clap::Args;
 use greenroom::cluster::backup::{Transfer, TransferProgress};
 use greenroom::cluster::{Cluster, ClusterBuilder};
+use greenroom::postgres::Postgres;
+use greenroom::unstable::admin::Operator;
 use indicatif::{HumanBytes, HumanCount};
 use serde_json::json;
 
+use crate::database::Database;
 use crate::output::{Output, printable, table};
 
 const LEAVE_JOURNALS: &str = "transfer.leave_journals = true";
@@ -56,21 +58,28 @@ struct Service {
 }
 
 impl Service {
-    fn builder(&self) -> ClusterBuilder {
+    fn builder(&self, database: &Database) -> ClusterBuilder {
         let mut builder = Cluster::builder();
         let default = Some(Path::new("cluster.toml")).filter(|path| path.exists());
         if let Some(path) = self.config.as_deref().or(default) {
             builder = builder.file(path);
         }
 
-        builder.env(std::env::vars_os())
+        builder = builder.env(std::env::vars_os());
+        if let Some(url) = &database.url {
+            builder = builder.postgres(url);
+        }
+        if let Some(name) = &database.cluster {
+            builder = builder.cluster_name(name);
+        }
+        builder
     }
 }
 
 impl Export {
-    pub(crate) async fn run(self, output: &Output) -> Result<()> {
+    pub(crate) async fn run(self, database: &Database, output: &Output) -> Result<()> {
         let progress = show_progress("exporting", output);
-        let mut builder = self.service.builder();
+        let mut builder = self.service.builder(database);
         if self.leave_journals {
             builder = builder.toml(LEAVE_JOURNALS);
         }
@@ -89,9 +98,9 @@ impl Export {
 }
 
 impl Import {
-    pub(crate) async fn run(self, output: &Output) -> Result<()> {
+    pub(crate) async fn run(self, database: &Database, output: &Output) -> Result<()> {
         let progress = show_progress("importing", output);
-        let mut builder = self.service.builder();
+        let mut builder = self.service.builder(database);
         if self.leave_journals {
             builder = builder.toml(LEAVE_JOURNALS);
         }
@@ -105,10 +114,16 @@ impl Import {
 }
 
 impl RaiseClusterId {
-    pub(crate) async fn run(self, output: &Output) -> Result<()> {
+    pub(crate) async fn run(self, database: &Database, output: &Output) -> Result<()> {
         let id = self.id;
         let spinner = output.progress("checking that no node is running".to_owned(), None);
-        let database = self.service.builder().raise_cluster_id_boxed(id).await?;
+        let mut builder = self.service.builder(database);
+        if let Some(url) = &database.url {
+            let postgres = Postgres::new(url)?;
+            let cluster = Operator::find_cluster(&postgres, database.cluster.as_deref());
+            builder = builder.cluster_name(cluster.await?);
+        }
+        let database = builder.raise_cluster_id_boxed(id).await?;
         drop(spinner);
 
         output.print(&json!({ "cluster_id": id, "database": database }), || {

@@ -51,6 +51,9 @@ spec:
               valueFrom: { secretKeyRef: { name: @LABEL@-postgres, key: url } }
             # Optional. A network policy or a service mesh needs to know the port between the nodes.
             - { name: GREENROOM__NODE__LISTEN, value: "0.0.0.0:7000" }
+            # These accept IPv4 too.
+            - { name: SERVICE_HTTP, value: "[::]:8080" }
+            - { name: SERVICE_MONITOR, value: "[::]:9080" }
           ports:
             - { name: cluster, containerPort: 7000 }
             - { name: http, containerPort: 8080 }

@@ -19,7 +19,7 @@ use greenroom_resilience::unstable::parsing;
 use crate::backend::storage::{self, OpenStores};
 use crate::backend::{Backend, Preparation, Providers, abandoned_data};
 use crate::cluster::Cluster;
-use crate::config::{Config, Password, TlsConfig};
+use crate::config::{Config, Password, TlsConfig, handshake_name};
 use crate::error::ClusterError;
 use crate::node::{LocalNode, Topology};
 
@@ -489,13 +489,8 @@ async fn start_membership(
 }
 
 fn node_builder(config: &Config, topology: &Topology, tls: Option<&TlsIdentity>) -> NodeBuilder {
-    // Refusing the handshake keeps a node from before a recovery out of every protocol at once.
-    let cluster_name = match config.cluster_id {
-        0 => config.cluster_name.clone(),
-        id => format!("{} with cluster.id {id}", config.cluster_name),
-    };
     let mut node = Node::builder(topology.name.as_str(), &topology.listen)
-        .cluster_name(cluster_name)
+        .cluster_name(handshake_name(&config.cluster_name, config.cluster_id))
         // The logs would carry the newest stored format to a node that cannot read it.
         .newest_version_only()
         // Gossip decides for all nodes which members are down.

@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::future::ready;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
 #[cfg(feature = "testkit")]
 use greenroom::codec::reflection::MessageType;
@@ -38,17 +36,15 @@ use greenroom_protocols::two_phase::{
     Coordinator, CoordinatorExt, Participant, ParticipantKey, ParticipantKeyExt, ResourceManager,
     TwoPhaseConfig,
 };
-use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::time::Instant;
 
 use crate::backend::Services;
 use crate::cluster::Cluster;
 use crate::error::ClusterError;
+use crate::first_shard::first_shard_check;
 #[cfg(feature = "testkit")]
 use crate::monitor;
-use crate::node::Check;
 #[cfg(feature = "testkit")]
 use crate::stored_types::{KeyType, Registered};
 
@@ -189,8 +185,7 @@ impl Cluster {
         let health = &self.registry().health;
         health.update(|status| status.hosts_shards = true);
 
-        let takes_shards = self.0.config.weight > 0;
-        let check = first_shard_check(sharding, actor_type, takes_shards);
+        let check = first_shard_check(self, sharding, actor_type);
         self.registry().add_check(check);
     }
 
@@ -811,34 +806,4 @@ impl Cluster {
             Ok(component)
         })
     }
-}
-
-/// Returns a check that fails until `actor_type` has owners that run.
-///
-/// After a restart, the known owners may all be processes that have exited. So a node that
-/// `takes_shards` also waits for its first one, but no longer than their leases can last.
-fn first_shard_check(sharding: Sharding, actor_type: &str, takes_shards: bool) -> Check {
-    let actor_type = actor_type.to_owned();
-    let wait_until = Mutex::new(None);
-
-    Arc::new(move || {
-        let mut wait_until = wait_until.lock();
-        let now = Instant::now();
-        if !takes_shards || sharding.local_shard_count(&actor_type) > 0 {
-            *wait_until = Some(now);
-        }
-
-        let problem = if sharding.owners(&actor_type).iter().all(Option::is_none) {
-            Some("no shard has an owner for")
-        } else if sharding.is_unhosted(&actor_type) {
-            Some("no running node takes the shards of")
-        } else {
-            let lease = sharding.granted_lease().unwrap_or_default();
-            let deadline = *wait_until.get_or_insert(now + lease);
-            let is_waiting = now < deadline;
-            is_waiting.then_some("the node is waiting for its first shard of")
-        };
-
-        ready(problem.map(|problem| format!("{problem} the type {actor_type:?}"))).boxed()
-    })
 }

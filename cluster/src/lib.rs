@@ -21,6 +21,7 @@ mod discovery;
 mod durable;
 mod election;
 mod error;
+mod first_shard;
 #[cfg(feature = "kubernetes")]
 mod kubernetes;
 mod lock;

@@ -56,6 +56,7 @@ mod schedule;
 mod shard;
 pub mod store;
 mod task;
+mod waits;
 mod wall_time;
 mod wire;
 mod workers;
@@ -100,6 +101,7 @@ pub use router::interception::InterceptedAttempt;
 pub use runtime::EntityRuntime;
 pub use sagas::SagaName;
 pub use schedule::{Schedule, Tick};
+pub use waits::{Wait, Waits};
 
 #[cfg(test)]
 mod tests;

@@ -395,6 +395,8 @@ pub(crate) enum Repair {
         last_deletion: u64,
         is_forced: bool,
     },
+    /// Cancels the timer at this position, unless the entity has a handler for it.
+    CancelTimer(Position),
 }
 
 /// The reason why a request has no reply.

@@ -11,6 +11,8 @@ pub use crate::journal::store::{CLUSTER_ID_INDEX, NAME_INDEX, OWNER_INDEX, OWNER
 #[cfg(feature = "postgres")]
 pub use crate::postgres_client::pool::{Moves, pipelined, retry};
 #[cfg(feature = "postgres")]
+pub use crate::postgres_client::privileges::private_schema_sql;
+#[cfg(feature = "postgres")]
 pub use crate::postgres_client::{Coordination, OWNERS_SCHEMA_SQL, placement};
 #[cfg(feature = "postgres")]
 pub use crate::replicated_log::external::conversion::ConvertedLog;

@@ -145,6 +145,8 @@ pub mod registry;
 pub mod reqwest;
 pub mod retry;
 pub mod shed;
+#[cfg(any(feature = "sqlx", feature = "tokio-postgres", feature = "unstable"))]
+mod sqlstate;
 mod sync_primitives;
 #[cfg(test)]
 mod test_support;

@@ -6,6 +6,7 @@ pub use crate::rate_limit::leased::LeaseUsage;
 pub use crate::retry::budget::RetryBudget;
 pub use crate::retry::decision::{Decision, FailedAttempt};
 pub use crate::shed::codel::Codel;
+pub use crate::sqlstate::is_transient as is_transient_sqlstate;
 pub use crate::warning_limiter::WarningLimiter;
 
 /// The limits on configuration text.

@@ -95,7 +95,7 @@ async fn start(system: &System, args: Args) -> Result<()> {
         None => warehouse::serve_stand_in().await?,
     };
     let warehouse = HttpWarehouse::new(&warehouse_url)?;
-    let shop = shop::start(cluster, warehouse).await?;
+    let shop = shop::start(cluster.clone(), warehouse).await?;
 
     println!("API: http://{}", http.local_addr()?);
     let (close, mut closing) = watch::channel(());
@@ -109,6 +109,8 @@ async fn start(system: &System, args: Args) -> Result<()> {
         _ = server_task.await;
     });
 
+    // Nothing can fail any more, so this node may take shards from the others.
+    cluster.finish_setup();
     Ok(())
 }
 

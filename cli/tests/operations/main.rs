@@ -24,6 +24,7 @@ mod journal;
 mod maintenance;
 mod members;
 mod new;
+mod one_url;
 mod outages;
 mod parked;
 mod projections;

@@ -47,6 +47,13 @@ async fn timer_keeps_firing_after_all_nodes_were_killed() {
     let recovered = wait_until_above(&rig, 0).await;
     wait_until_above(&rig, recovered).await;
     assert!(rig.stop("n1", Signal::TERM).await, "expected exit code 0");
+
+    let reports_voter = async || {
+        let metrics = rig.get("n2", "/metrics").await.1;
+        let mut lines = metrics.lines();
+        lines.any(|line| line.starts_with("greenroom_voters_missing{") && line.ends_with(" 1"))
+    };
+    eventually("the stopped voter is missing", reports_voter).await;
 }
 
 #[tokio::test]

@@ -26,7 +26,7 @@ use crate::error::ClusterError;
 const MAX_FILE_SIZE: u64 = 2_048;
 
 /// How long a request may take until its response begins. Membership changes stop sooner.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Decides which requests are served.
 pub(super) struct Access {
@@ -86,7 +86,7 @@ impl Access {
         let reason = || format!("not set, and `admin.listen` needs it or `admin.token`; {REMEDY}");
         Ok(Self {
             token: token.ok_or_else(|| ClusterError::config(TOKEN_FILE, reason()))?,
-            allow_writes: config.allow_writes,
+            allow_writes: config.allow_writes == Some(true),
             warnings: Mutex::default(),
         })
     }
@@ -103,8 +103,7 @@ impl Access {
     }
 }
 
-/// The middleware of all routes. Every method but `GET` is privileged, so a route that changes
-/// something or exports the data must use another one.
+/// The middleware of all routes behind `admin.listen`.
 pub(super) async fn guard(
     State(access): State<Arc<Access>>,
     ConnectInfo(client): ConnectInfo<SocketAddr>,
@@ -115,11 +114,22 @@ pub(super) async fn guard(
         return access.reject(client);
     }
 
+    audit(&client.to_string(), access.allow_writes, request, next).await
+}
+
+/// Serves the request of an authenticated `client`. Every method but `GET` is privileged, so a
+/// route that changes something or exports the data must use another one.
+pub(super) async fn audit(
+    client: &str,
+    allow_writes: bool,
+    request: Request,
+    next: Next,
+) -> Response {
     let method = request.method().clone();
     let uri = request.uri().to_string();
     let is_privileged = method != Method::GET;
 
-    if is_privileged && !access.allow_writes {
+    if is_privileged && !allow_writes {
         logging::warn!(%client, %method, uri, "admin write refused");
         let message = "the admin API of this node is read-only; to allow changes and backups, \
                        restart it with `admin.allow_writes = true`";

@@ -3,14 +3,13 @@
 
 use axum::Json;
 use axum::extract::{Query, State};
-use greenroom_durable::{CommandError, EntityInfo};
+use greenroom_durable::CommandError;
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::cbor::record_to_json;
 use super::error::{ApiError, ApiResult};
 use super::parked::runtime;
-use super::responses::{EntityEvent, EntityHistory, unix_millis};
+use super::responses::{EntityDetails, EntityEvent, EntityHistory, unix_millis};
 use crate::cluster::Cluster;
 
 /// The most events in one response, each of which can have the size of a commit.
@@ -34,7 +33,7 @@ pub(super) struct Target {
     force: bool,
 }
 
-fn failed(error: CommandError) -> ApiError {
+pub(super) fn failed(error: CommandError) -> ApiError {
     match error {
         CommandError::Invalid(error) => ApiError::not_found(error),
         CommandError::Failed(cause) => ApiError::refused(cause),
@@ -48,10 +47,18 @@ fn failed(error: CommandError) -> ApiError {
 pub(super) async fn show(
     State(cluster): State<Cluster>,
     Query(target): Query<Target>,
-) -> ApiResult<EntityInfo<Value>> {
+) -> ApiResult<EntityDetails> {
     let runtime = runtime(&cluster).await?;
     let info = runtime.inspect_entity(&target.entity_type, &target.key, record_to_json);
-    info.await.map(Json).map_err(failed)
+    let mut info = info.await.map_err(failed)?;
+
+    let waits = runtime.waits_of(&target.entity_type, &target.key);
+    let waits = waits.await.map_err(failed)?;
+    info.is_truncated |= waits.is_truncated;
+    Ok(Json(EntityDetails {
+        info,
+        waits_for: waits.items,
+    }))
 }
 
 pub(super) async fn rebuild(

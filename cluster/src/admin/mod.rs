@@ -28,6 +28,8 @@ mod drain;
 mod entities;
 mod error;
 mod in_doubt;
+#[cfg(feature = "postgres")]
+mod operator;
 mod parked;
 mod peers;
 mod projections;
@@ -38,6 +40,7 @@ mod sagas;
 mod server;
 mod status;
 mod tasks;
+mod timers;
 mod tls;
 mod transactions;
 mod verify;
@@ -45,12 +48,18 @@ mod verify;
 #[cfg(test)]
 mod golden_tests;
 
+#[cfg(feature = "postgres")]
+pub use crate::backend::{inbox_sql, schema_sql};
 pub(crate) use auth::load_token;
 pub use backup::BACKUP_WARNING_HEADER;
 pub use cbor::record_to_json;
+pub use greenroom_durable::Wait;
+pub use greenroom_protocols::sharding::PauseReason;
+#[cfg(feature = "postgres")]
+pub use operator::Operator;
 pub use responses::{
-    Changed, EntityEvent, EntityHistory, ErrorBody, InDoubtTransaction, InDoubtWork, Listing,
-    LogStatus, LogVerification, MemberStatus, NodeStatus, Role, SagaTimeline, TimelineEvent,
-    UnfinishedSaga,
+    Changed, EntityDetails, EntityEvent, EntityHistory, ErrorBody, InDoubtTransaction, InDoubtWork,
+    Listing, LogStatus, LogVerification, MemberStatus, NodeStatus, Role, SagaTimeline,
+    TimelineEvent, UnfinishedSaga,
 };
 pub(crate) use server::{Server, start};

@@ -39,7 +39,10 @@ const MAX_CONCURRENT_QUERIES: usize = 128;
 pub(super) async fn publish(cluster: &Cluster, routes: Router) -> Result<(), SpawnError> {
     let agent = cluster
         .system()
-        .spawn(AGENT, move || Agent(routes.clone()))
+        .spawn(AGENT, move || Agent {
+            routes: routes.clone(),
+            time_limit: CHANGE_TIMEOUT,
+        })
         .await?;
     cluster.node().publish(AGENT, &agent);
     cluster.registry().admin.agent.get_or_init(|| agent);

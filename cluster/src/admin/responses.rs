@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::SystemTime;
 
-use greenroom_durable::TaskInfo;
 use greenroom_durable::saga::{FailedStep, WaitingStep};
+use greenroom_durable::{EntityInfo, TaskInfo, Wait};
+use greenroom_protocols::sharding::PauseReason;
 use greenroom_protocols::two_phase::Decision;
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +31,9 @@ pub struct NodeStatus {
     pub node: String,
     /// The reasons why the node is not ready. Empty if it is ready.
     pub not_ready: Vec<String>,
+    /// Why the timers, tasks and sagas of the cluster are paused, if they are.
+    #[serde(default)]
+    pub pause: Option<PauseReason>,
     /// Whether the node is being drained, or has been.
     pub is_draining: bool,
     /// Whether the node hosts sharded actors, entities or sagas, and would accept more shards.
@@ -151,6 +155,17 @@ pub struct TimelineEvent {
     pub time_ms: u64,
     /// What has happened, such as `step "reserve" completed`.
     pub text: String,
+}
+
+/// One durable entity.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct EntityDetails {
+    /// Its state, its timers and its tasks.
+    #[serde(flatten)]
+    pub info: EntityInfo<serde_json::Value>,
+    /// The sagas that owe it an outcome, and the messages from and to it that are not delivered.
+    pub waits_for: Vec<Wait>,
 }
 
 /// Up to 50 consecutive events of a durable entity.

@@ -7,7 +7,7 @@ use axum::routing::{any, delete, get, post, put};
 use super::error::ApiError;
 use super::{
     backup, drain, entities, in_doubt, parked, peers, projections, reconfigure, sagas, status,
-    tasks, transactions, verify,
+    tasks, timers, transactions, verify,
 };
 use crate::cluster::Cluster;
 
@@ -41,6 +41,7 @@ pub(super) fn for_clients(cluster: &Cluster) -> Router {
         .route("/v1/parked", post(parked::control))
         .route("/v1/parked/outcome", get(parked::outcome))
         .route("/v1/tasks", post(tasks::control))
+        .route("/v1/timers", delete(timers::cancel))
         .route("/v1/pause", put(tasks::pause).delete(tasks::resume))
         .route("/v1/projections", post(projections::control))
         .route("/v1/sagas/{name}", post(sagas::control))

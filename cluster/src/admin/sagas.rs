@@ -33,6 +33,7 @@ enum Action {
     Completed,
     /// Finishes the saga as compensated, without running anything.
     Compensated,
+    Erase,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -280,6 +281,7 @@ pub(super) async fn control_local(
 ) -> ApiResult<()> {
     let sagas = local(&cluster, &name)?;
     let result = match action {
+        Action::Erase => return erase(&sagas, &name, &id).await,
         Action::Resume => sagas.resume(&id).await,
         Action::Cancel => sagas.cancel(&id).await,
         Action::ClearDoubt => sagas.clear_doubt(&id).await,
@@ -295,6 +297,17 @@ pub(super) async fn control_local(
         Err(error @ (SagaError::Suspended { .. } | SagaError::RestoredStep(_))) => {
             Err(ApiError::refused(error))
         }
+        Err(error) => Err(ApiError::unavailable(error)),
+    }
+}
+
+async fn erase(sagas: &AnySagas, name: &str, id: &str) -> ApiResult<()> {
+    match sagas.erase_data(id).await {
+        Ok(true) => Ok(Json(())),
+        Ok(false) => Err(ApiError::not_found(format!(
+            "saga {id:?} of {name:?} does not exist, or has not finished"
+        ))),
+        Err(error @ SagaError::Suspended { .. }) => Err(ApiError::refused(error)),
         Err(error) => Err(ApiError::unavailable(error)),
     }
 }

@@ -67,6 +67,11 @@ pub(crate) async fn start(
         .await
         .map_err(|error| ClusterError::start("the admin agent", error))?;
 
+    #[cfg(feature = "postgres")]
+    super::operator::publish(cluster)
+        .await
+        .map_err(|error| ClusterError::start("the agent for operators", error))?;
+
     if let Some(server) = server {
         let address = server.address;
         let tls = server.tls.is_some();

@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::State;
 use futures::future::{join_all, join3};
 use greenroom_protocols::replicated_log::{LeaderInfo, MemberKind, RaftStatus};
+use greenroom_protocols::sharding::Sharding;
 use tokio::time::timeout;
 
 use super::peers::Peers;
@@ -55,6 +56,10 @@ pub(super) async fn status(State(cluster): State<Cluster>) -> Json<NodeStatus> {
         cluster: cluster.0.config.cluster_name.clone(),
         node: cluster.node().name().to_owned(),
         not_ready: readiness.err().map_or_else(Vec::new, |error| error.reasons),
+        pause: cluster
+            .backend()
+            .sharding()
+            .and_then(Sharding::pause_reason),
         is_draining: health.is_drained,
         accepts_shards: takes_shards && !cluster.is_shutting_down(),
         shards: info.local_shards.values().sum(),

@@ -15,7 +15,8 @@ use greenroom_protocols::lock::singleton_election;
 #[cfg(feature = "rate-limit")]
 use greenroom_protocols::rate_limit::ConfirmLeader;
 use greenroom_protocols::replicated_log::{
-    LeaderElection, LogElectionExt, ReplicatedLog, ReplicatedLogExt, StateMachine,
+    LeaderElection, LogElectionExt, MemberKind, NodeName, ReplicatedLog, ReplicatedLogExt,
+    StateMachine,
 };
 use greenroom_protocols::sharding::Sharding;
 use tokio::sync::OnceCell;
@@ -125,6 +126,22 @@ impl Backend {
 
     pub(crate) fn has_services(&self) -> bool {
         self.sharding().is_some()
+    }
+
+    /// Returns the current voters of a built-in log, which an operator may have changed. Empty
+    /// unless it runs on the embedded Raft, and responds.
+    pub(crate) async fn current_voters(&self) -> Vec<NodeName> {
+        let services = self.services.peek().and_then(|result| result.as_ref().ok());
+        let Some(raft) = services.and_then(|services| services.locks.raft_handle()) else {
+            return Vec::new();
+        };
+        let Ok(status) = raft.status().await else {
+            return Vec::new();
+        };
+
+        let members = status.members.members();
+        let voters = members.filter(|(_, kind)| *kind == MemberKind::Voter);
+        voters.map(|(replica, _)| replica.node.clone()).collect()
     }
 
     /// Returns the shard region, if the services have started.

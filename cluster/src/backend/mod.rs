@@ -43,7 +43,9 @@ mod voters;
 pub(crate) use data_location::stored_data_logs;
 pub(crate) use handle::Backend;
 #[cfg(feature = "postgres")]
-pub(crate) use postgres::raise_cluster_id;
+pub(crate) use postgres::{OperatorKey, cluster_names, raise_cluster_id};
+#[cfg(feature = "postgres")]
+pub use postgres::{inbox_sql, schema_sql};
 pub(crate) use providers::{Preparation, Providers};
 pub(crate) use registered_peer::RegisteredPeer;
 pub(crate) use services::Services;

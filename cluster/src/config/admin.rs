@@ -8,7 +8,8 @@ pub(crate) struct AdminConfig {
     pub(crate) listen: Option<String>,
     pub(crate) token: Option<String>,
     pub(crate) token_file: Option<super::CredentialPath>,
-    pub(crate) allow_writes: bool,
+    /// Its default depends on how a client has proved its right.
+    pub(crate) allow_writes: Option<bool>,
 }
 
 impl fmt::Debug for AdminConfig {

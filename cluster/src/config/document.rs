@@ -71,6 +71,7 @@ document! {
         voters: BTreeMap<String, toml::Value> => voters = voters,
         expected_voters: CountOrNames => expected_voters = CountOrNames::check,
         must_exist: bool => must_exist = Ok,
+        mark: String => mark = text,
     }
     discovery: DiscoverySection {
         addresses: Vec<String> => discovery.addresses = list,
@@ -140,6 +141,7 @@ document! {
         recovery_duration: HumanDuration => health.recovery_duration = duration,
         max_disk_latency: HumanDuration => health.max_disk_latency = duration,
         max_write_age: HumanDuration => health.max_write_age = duration,
+        probation: HumanDuration => health.probation = duration,
         allow_stranded: bool => health.allow_stranded = Ok,
     }
     raft: RaftSection {

@@ -13,6 +13,7 @@ pub(crate) struct HealthConfig {
     pub(crate) recovery_duration: Duration,
     pub(crate) max_disk_latency: Duration,
     pub(crate) max_write_age: Duration,
+    pub(crate) probation: Duration,
     pub(crate) allow_stranded: bool,
 }
 
@@ -26,6 +27,7 @@ impl Default for HealthConfig {
             recovery_duration: Duration::from_secs(5),
             max_disk_latency: Duration::from_millis(200),
             max_write_age: Duration::from_secs(3),
+            probation: Duration::from_secs(5),
             allow_stranded: false,
         }
     }
@@ -40,6 +42,7 @@ impl HealthConfig {
             ("health.recovery_duration", self.recovery_duration),
             ("health.max_disk_latency", self.max_disk_latency),
             ("health.max_write_age", self.max_write_age),
+            ("health.probation", self.probation),
         ] {
             if !(Duration::from_millis(10)..=Duration::from_hours(24)).contains(&value) {
                 return Err(ClusterError::config(

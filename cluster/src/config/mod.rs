@@ -40,6 +40,6 @@ pub(crate) use origins::{Alternative, Reading};
 pub(crate) use postgres::Adjustment;
 #[cfg(any(feature = "etcd", feature = "postgres"))]
 pub(crate) use settings::DEFAULT_CLUSTER_NAME;
-pub(crate) use settings::{BackendKind, Config, DEFAULT_DATA_DIR, TlsConfig};
+pub(crate) use settings::{BackendKind, Config, DEFAULT_DATA_DIR, TlsConfig, handshake_name};
 
 use credential_path::CredentialPath;

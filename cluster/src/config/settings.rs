@@ -32,6 +32,15 @@ const MIN_LEASE: Duration = Duration::from_millis(100);
 /// The longest lease, which keeps deadlines from overflowing.
 const MAX_LEASE: Duration = Duration::from_hours(24);
 
+/// Returns the name that nodes compare in their handshake. Refusing that keeps a node from before a
+/// recovery out of every protocol at once.
+pub(crate) fn handshake_name(cluster_name: &str, cluster_id: u8) -> String {
+    match cluster_id {
+        0 => cluster_name.to_owned(),
+        id => format!("{cluster_name} with cluster.id {id}"),
+    }
+}
+
 /// What keeps the logs and the members of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BackendKind {
@@ -69,6 +78,7 @@ pub(crate) struct Config {
     pub(crate) voters: Vec<(String, String)>,
     pub(crate) expected_voters: Option<ExpectedVoters>,
     pub(crate) must_exist: bool,
+    pub(crate) mark: Option<String>,
     pub(crate) discovery: DiscoveryConfig,
     pub(crate) node_name: Option<String>,
     /// Whether the start has filled in `node_name`.
@@ -118,6 +128,7 @@ impl Default for Config {
             voters: Vec::new(),
             expected_voters: None,
             must_exist: false,
+            mark: None,
             discovery: DiscoveryConfig::default(),
             node_name: None,
             has_generated_name: false,
@@ -191,6 +202,12 @@ impl Config {
         }
     }
 
+    /// Returns whether these are the settings of a node, and not of the `greenroom` command.
+    #[cfg(feature = "postgres")]
+    pub(crate) const fn is_node(&self) -> bool {
+        self.system_name.is_some()
+    }
+
     /// Returns the system that becomes the owner of data that has none yet. Only the default
     /// cluster name needs an owner, whether or not a source has set it.
     pub(crate) fn claiming_system(&self) -> Option<&str> {
@@ -219,6 +236,11 @@ impl Config {
         if self.must_exist && matches!(backend, BackendKind::Etcd | BackendKind::ElectionOnly) {
             let reason = "applies only to the embedded Raft and to PostgreSQL; remove this key";
             return refuse("cluster.must_exist", reason.to_owned());
+        }
+
+        if self.mark.is_some() && !self.uses_postgres() {
+            let reason = "is stored in PostgreSQL; set `postgres.url`, or remove this key";
+            return refuse("cluster.mark", reason.to_owned());
         }
 
         self.discovery.validate()?;

@@ -22,7 +22,10 @@ const MAX_RESPONSE_SIZE: usize = 3 << 20;
 type PeerResponse = Result<(u16, Bytes), String>;
 
 /// Serves the requests of other nodes.
-pub(crate) struct Agent(pub(crate) Router);
+pub(crate) struct Agent {
+    pub(crate) routes: Router,
+    pub(crate) time_limit: Duration,
+}
 
 #[actor(pub(crate), untraced, remote = "greenroom/admin@1")]
 impl Agent {
@@ -35,7 +38,8 @@ impl Agent {
         reply: Reply<PeerResponse>,
         ctx: &mut Context<Self>,
     ) {
-        let mut routes = self.0.clone();
+        let mut routes = self.routes.clone();
+        let time_limit = self.time_limit;
         let request = Request::builder()
             .method(method.as_str())
             .uri(uri)
@@ -49,7 +53,7 @@ impl Agent {
 
         // If there are too many tasks, the request is dropped, and fails at its sender.
         let _ = ctx.spawn_task(async move {
-            let response: Result<_, Failure> = timeout(CHANGE_TIMEOUT, respond)
+            let response: Result<_, Failure> = timeout(time_limit, respond)
                 .await
                 .unwrap_or_else(|elapsed| Err(elapsed.into()));
             reply.send(response.map_err(|error| error.to_string()));

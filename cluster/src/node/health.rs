@@ -66,6 +66,8 @@ pub(crate) struct HealthStatus {
     pub(crate) impairments: u64,
     pub(crate) is_drained: bool,
     pub(crate) hosts_shards: bool,
+    /// Whether the program has finished its setup, or the node has been ready for long enough.
+    pub(crate) has_passed_probation: bool,
     /// Whether the release lacks the code for stored work. The node then takes only the shards that
     /// no healthy node can, so that an operator can still reach that work.
     pub(crate) strands_work: bool,
@@ -101,6 +103,7 @@ struct Decisions {
     leadership: Health,
     shards: Health,
     takes_shards: bool,
+    has_passed_probation: bool,
 }
 
 impl Decisions {
@@ -109,6 +112,7 @@ impl Decisions {
             leadership: status.for_leadership(),
             shards: status.for_shards(),
             takes_shards: status.takes_shards(),
+            has_passed_probation: status.has_passed_probation,
         }
     }
 }

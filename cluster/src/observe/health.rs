@@ -1,16 +1,18 @@
 //! Runs the health checks of a node, and makes its shards follow the result.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 use futures::future::join_all;
 use greenroom_durable::inspect::{Sample, Statistics};
 use greenroom_protocols::Health;
 use greenroom_protocols::host::HealthTracker;
-use greenroom_protocols::sharding::Sharding;
+use greenroom_protocols::sharding::{Intake, Sharding};
 use greenroom_resilience::logging;
 use tokio::time::{Instant, sleep_until};
 
 use super::links::{Links, NO_LEASE};
+use super::probation;
 use crate::cluster::{Cluster, Inner};
 
 pub(crate) fn start_health_checks(cluster: &Cluster) {
@@ -21,6 +23,7 @@ pub(crate) fn start_health_checks(cluster: &Cluster) {
 
     let tasks = cluster.tasks();
     tasks.spawn("health checks", run_checks(cluster.clone()));
+    tasks.spawn("probation", probation::run(cluster.clone()));
     tasks.spawn("shard weight", update_sharding(cluster.clone()));
 }
 
@@ -110,7 +113,7 @@ async fn run_checks(cluster: Cluster) {
     }
 }
 
-/// Keeps the weight and the health of the shard region up to date.
+/// Keeps the intake, the weight and the health of the shard region up to date.
 async fn update_sharding(cluster: Cluster) {
     let Ok(services) = cluster.services().await else {
         return;
@@ -118,11 +121,23 @@ async fn update_sharding(cluster: Cluster) {
 
     let health = &cluster.registry().health;
     let sharding = services.sharding;
+    let mut current_intake = Intake::Open;
     let mut current_weight = 0;
     let mut current_health = Health::Healthy;
 
     while !cluster.is_shutting_down() {
         let status = health.status();
+
+        // Before the weight, with which the node could be given shards.
+        let intake = if status.has_passed_probation {
+            Intake::Open
+        } else {
+            Intake::Probation
+        };
+        if intake != current_intake {
+            sharding.set_intake(intake).await;
+            current_intake = intake;
+        }
 
         let weight = if status.takes_shards() {
             cluster.0.config.weight
@@ -155,7 +170,19 @@ impl Statistics for HealthStatistics {
         let cluster = Cluster(self.0.upgrade()?);
         let status = cluster.registry().health.status();
         let offset = cluster.backend().sharding().map(Sharding::clock_offset);
+
+        let members = cluster.membership().members().await.ok()?;
+        let mut missing_voters = BTreeSet::from_iter(cluster.backend().current_voters().await);
+        for member in &members {
+            missing_voters.remove(&member.id.name);
+        }
+
         Some(vec![
+            Sample::new(
+                "greenroom_voters_missing",
+                "The voters that this node does not know as running members.",
+                missing_voters.len() as u64,
+            ),
             Sample::new(
                 "greenroom_node_impaired",
                 "Whether the node has a lasting problem, and offers its work to healthy nodes.",

@@ -4,6 +4,7 @@ mod health;
 mod links;
 #[cfg(feature = "metrics")]
 mod metrics;
+mod probation;
 mod readiness;
 #[cfg(feature = "axum")]
 mod routes;

@@ -6,5 +6,6 @@ mod interception;
 pub(crate) mod parked;
 pub(crate) mod repair;
 pub(crate) mod stored_work;
+pub(crate) mod stranded_timers;
 pub(crate) mod subscription;
 pub(crate) mod tasks;

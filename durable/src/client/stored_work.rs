@@ -43,6 +43,9 @@ pub(crate) type Visitor<'a> = dyn FnMut(&str, StoredWork<'_>) -> ControlFlow<()>
 /// Receives the value of each record.
 type ValueVisitor<'a> = dyn FnMut(&[u8]) -> Result<ControlFlow<()>, Refusal> + Send + 'a;
 
+/// Receives the key and the value of each record.
+type RecordVisitor<'a> = dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, Refusal> + Send + 'a;
+
 /// Maps the key of an entry in an index to that of its record.
 type Lookup = fn(&[u8]) -> Vec<u8>;
 
@@ -79,7 +82,7 @@ impl EntityRuntime {
         name: &'a str,
         mut scans: VecDeque<Scan>,
         lookup: Option<Lookup>,
-        visit: &'a mut ValueVisitor<'_>,
+        visit: &'a mut RecordVisitor<'_>,
     ) -> BoxFuture<'a, Result<ControlFlow<()>, CommandError>> {
         Box::pin(async move {
             while !scans.is_empty() {
@@ -95,7 +98,7 @@ impl EntityRuntime {
                             let key = lookup(&key);
                             let end = successor(&key);
                             referred.push_back(Scan::latest(scan.shard, key..end));
-                        } else if visit(&value)?.is_break() {
+                        } else if visit(&key, &value)?.is_break() {
                             return Ok(ControlFlow::Break(()));
                         }
                     }
@@ -127,7 +130,7 @@ impl EntityRuntime {
             .map(|shard| Scan::latest(shard, keys.clone()))
             .collect();
 
-        self.visit_records(name, scans, lookup, visit)
+        self.visit_records(name, scans, lookup, &mut |_, value| visit(value))
             .await
             .map(drop)
     }

@@ -5,6 +5,7 @@ use std::mem::take;
 
 use greenroom_protocols::internal::placement::Record;
 use greenroom_protocols::postgres::{Postgres, PostgresError, PostgresPool};
+use greenroom_protocols::replicated_log::external::ClusterTables;
 use greenroom_resilience::logging;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row};
@@ -31,6 +32,8 @@ const HAS_NODES: &str = "
         WHERE datname = current_database() AND application_name = $1::name::text
             AND pid <> pg_backend_pid() AND coalesce(state_change > now() - interval '3 s', true)
     )";
+
+const HAS_ROUNDS: &str = "SELECT to_regproc('greenroom_round_v3') IS NOT NULL";
 
 /// A migration takes as long as the data needs, and other nodes wait for it. The lock is the one
 /// with which nodes create tables.
@@ -127,6 +130,12 @@ impl Migrator {
         transaction.batch_execute(FENCE_WRITERS).await?;
         transaction.batch_execute(&migration.sql()).await?;
         transaction.batch_execute(definitions).await?;
+
+        let row = transaction.query_typed_one(HAS_ROUNDS, &[]).await?;
+        if row.try_get(0)? {
+            let function = ClusterTables::FUNCTION_SQL;
+            transaction.batch_execute(function).await?;
+        }
 
         convert_records(&transaction, migration).await?;
         transaction.finish("COMMIT").await

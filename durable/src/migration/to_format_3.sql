@@ -12,6 +12,22 @@ BEGIN
     -- A schema of format 1 lacks this function, and a store without a cluster also the tables.
     IF to_regproc('greenroom_round_v1') IS NOT NULL THEN
         ALTER FUNCTION greenroom_round_v1 RENAME TO greenroom_round_v3;
+
+        ALTER TABLE greenroom_members DROP CONSTRAINT greenroom_members_pkey,
+            ADD PRIMARY KEY (process, version);
+        ALTER TABLE greenroom_cluster ADD processes bigint[] NOT NULL DEFAULT '{}',
+            ADD elections text[] NOT NULL DEFAULT '{}';
+        UPDATE greenroom_cluster SET processes = ARRAY(SELECT process FROM greenroom_members),
+            elections = ARRAY(SELECT log FROM greenroom_leaders);
+
+        -- After a move of shard 0, the column has another name, and no round can run here.
+        IF EXISTS (
+            SELECT FROM pg_attribute
+            WHERE attrelid = to_regclass('greenroom_leaders') AND attname = 'version'
+        ) THEN
+            ALTER TABLE greenroom_leaders DROP CONSTRAINT greenroom_leaders_pkey,
+                ADD PRIMARY KEY (log, version);
+        END IF;
     END IF;
 
     -- Those of journals, logs and replicators begin with an `INSERT` whose `ON CONFLICT` lists the

@@ -11,7 +11,7 @@ pub(super) const SCHEMA_SQL: &str = include_str!("inbox.sql");
 const ALL_FOUR: &str = "SELECT, INSERT, UPDATE, DELETE";
 
 /// Each table, with the privileges that a node needs.
-const TABLES: [(&str, &str); 4] = [
+pub(super) const TABLES: [(&str, &str); 4] = [
     ("greenroom_inbox_owner", "SELECT, INSERT"),
     ("greenroom_inbox_log", ALL_FOUR),
     ("greenroom_inbox_taken", ALL_FOUR),
@@ -33,7 +33,11 @@ const LOCATE: &str = "
             WHERE NOT has_table_privilege(
                 to_regclass(relnamespace::regnamespace::text || '.' || name), privilege
             )
-        ) AS denied
+        ) AS denied,
+        ARRAY(
+            SELECT name FROM unnest($2 || relname::text) AS name
+            WHERE row_security_active(to_regclass(relnamespace::regnamespace::text || '.' || name))
+        ) AS hidden
     FROM pg_catalog.pg_class WHERE oid = $1::regclass";
 
 /// All names are quoted for SQL.
@@ -77,6 +81,16 @@ impl Companions {
             return Err(PostgresError::Mismatch(format!(
                 "this role lacks privileges on the tables of the inbox; run `{}`",
                 tables.grant_sql(&denied)
+            )));
+        }
+
+        let hidden: Vec<&str> = row.try_get("hidden")?;
+        if !hidden.is_empty() {
+            return Err(PostgresError::Mismatch(format!(
+                "row-level security could hide rows of {} from the role {}; disable it for those \
+                 tables, which no other role can use without a grant, or give this one BYPASSRLS",
+                hidden.join(", "),
+                tables.role
             )));
         }
 

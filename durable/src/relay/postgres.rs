@@ -31,6 +31,15 @@ impl Inbox {
     /// the nodes may not create tables. It can run again, and then keeps all rows and grants.
     pub const SCHEMA_SQL: &str = companions::SCHEMA_SQL;
 
+    /// Returns the statements that let the quoted `role` run the inbox in the search path.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn grants_sql(role: &str) -> String {
+        let grant = |(name, privileges)| format!("GRANT {privileges} ON {name} TO {role};\n");
+        let tables = [("greenroom_inbox", "SELECT, DELETE")].into_iter();
+        tables.chain(companions::TABLES).map(grant).collect()
+    }
+
     /// Defines the inbox in the database and the [schema](Postgres::schema) of `postgres`, which
     /// need not be those of the entities. The first cluster that starts it becomes its owner, and
     /// takes its rows over up to two connections.
@@ -42,6 +51,8 @@ impl Inbox {
         let mut pool = PostgresPool::new(postgres, CONNECTIONS, LOCK_TIMEOUT);
         // A claim that has lost a race must see the winner.
         pool.on_begin("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
+        // Otherwise row-level security would make the tables look empty.
+        pool.on_begin("SET LOCAL row_security = off");
         // A late statement of an earlier relay must not change the log while another one does.
         let lock = digest(scope.inbox.as_bytes())[0].cast_signed();
         pool.on_begin(&format!("SELECT pg_advisory_xact_lock({lock})"));
@@ -75,7 +86,7 @@ impl PostgresInbox {
         sql: &str,
         parameters: &[(&(dyn ToSql + Sync), Type)],
     ) -> Result<tokio_postgres::Row, Failure> {
-        let row = self.pool.call(sql, parameters, Duration::ZERO).await?;
+        let row = self.pool.read_shared(sql, parameters).await?;
 
         // It can still have rows that were taken long ago.
         if row.try_get("is_standby")? {
@@ -150,6 +161,8 @@ impl InboxTable for PostgresInbox {
                 .create_function("greenroom_send(bytea)", Inbox::SCHEMA_SQL)
                 .await?;
 
+            let tables = Companions::open(&self.pool, &self.name).await?;
+
             // A role without the privileges must fail now, and not at the first row.
             let probe = format!(
                 "WITH deleted AS (DELETE FROM {0} WHERE false)
@@ -158,7 +171,6 @@ impl InboxTable for PostgresInbox {
             );
             self.pool.commit_one(&probe, &[], Duration::ZERO).await?;
 
-            let tables = Companions::open(&self.pool, &self.name).await?;
             Ok(access::report(&self.pool, &tables.schema).await?)
         })
     }
@@ -248,7 +260,7 @@ impl InboxTable for PostgresInbox {
                 FROM ({}) AS waiting",
                 self.scope().waiting()
             );
-            let row = self.pool.call(&sql, &[], Duration::ZERO).await?;
+            let row = self.pool.read_shared(&sql, &[]).await?;
 
             let column = |index: usize| row.try_get(index).map(i64::cast_unsigned);
             Ok(Backlog {

@@ -230,7 +230,7 @@ impl KeptRows for PostgresInbox {
                 self.scope().waiting(),
                 millis_of("inserted_at")
             );
-            let row = self.pool.call(&sql, &[], Duration::ZERO).await?;
+            let row = self.pool.read_shared(&sql, &[]).await?;
             Ok(row.try_get::<_, i64>(0)?.cast_unsigned())
         })
     }

@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use greenroom::codec::{RawValue, Stored};
-
 use super::catalog::{Capabilities, Catalog, Names};
-use crate::capability::{Capability, is_variant_of};
+use crate::capability::Capability;
 use crate::client::stored_work::StoredWork;
+use crate::client::stranded_timers::names_method;
 use crate::error::CommandError;
 use crate::runtime::EntityRuntime;
 use crate::runtime::registered::RegisteredType;
@@ -135,14 +134,9 @@ impl Gap {
             }
             (Some(Capability::Task(method)), Task(kind)) => kind == method,
             (Some(Capability::Handler(method)), Timer(bytes) | Message(bytes) | Outcome(bytes)) => {
-                let command =
-                    Stored::parse(bytes).and_then(Stored::decode::<BTreeMap<String, RawValue>>);
-                let names_method = command.is_ok_and(|command| {
-                    command.keys().any(|variant| is_variant_of(variant, method))
-                });
-
                 // A migration may pass the command to another handler.
-                names_method && !release.types[&self.entity_type].has_handler_for(bytes)
+                names_method(bytes, method)
+                    && !release.types[&self.entity_type].has_handler_for(bytes)
             }
             _ => false,
         }
@@ -161,7 +155,10 @@ impl Gap {
         };
 
         match &self.capability {
-            Some(Capability::Handler(method)) => missing_method("message", method),
+            Some(Capability::Handler(method)) => format!(
+                "{}; `greenroom timers cancel {name} {method}` cancels its timers",
+                missing_method("message", method)
+            ),
             Some(Capability::Task(method)) => missing_method("task", method),
             Some(Capability::Definition { label, .. }) => format!(
                 "of {name:?} with the definition {label}; register it with \

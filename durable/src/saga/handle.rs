@@ -161,7 +161,7 @@ fn decode_result<O: Serialize + DeserializeOwned>(
     let value = match result {
         Err(aborted) => return Ok(Err(aborted)),
         Ok(record) if record.is_empty() => Err(CodecError::new(
-            "the result of the last step could not be stored; its node has logged why",
+            "an operator has erased the result, or it could not be stored, as its node has logged",
         )),
         Ok(record) if codec::encode(1, &()).is_ok_and(|unit| unit == record) => {
             let absent = "there is none, for example because `force_finish` skipped the last step";
@@ -394,6 +394,24 @@ impl<I, O> Sagas<I, O> {
     ) -> Result<bool, SagaError> {
         let finish = Action::ForceFinish(outcome);
         self.shared.control(&id.into(), finish).await
+    }
+
+    /// Erases the input, the results, the signals and the history of the saga `id`, like
+    /// `greenroom sagas erase`. Returns `false` if it does not exist or has not finished.
+    ///
+    /// Its ID and its outcome stay for the rest of the retention. A start with that ID starts
+    /// nothing, whatever its input. Reading the result of a completed saga then fails with
+    /// [`SagaError::Result`], and an aborted one has no reason.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`cancel`](Self::cancel).
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the saga may or may not be erased.
+    pub async fn erase_data(&self, id: impl Into<String>) -> Result<bool, SagaError> {
+        self.shared.control(&id.into(), Action::Erase).await
     }
 
     /// Returns all records that steps have [written](super::StepContext::persist_with_step) to
@@ -697,6 +715,8 @@ impl Shared {
                 .await?;
 
             Ok(match (action, answer) {
+                // The saga was finishing when the request arrived.
+                (Action::Erase, Answer::Finished(_)) => self.control(id, Action::Erase).await?,
                 (_, answer) if attempts == 1 => matches!(answer, Answer::Done),
                 // The saga may have finished because of an attempt whose answer was lost.
                 (Action::ForceFinish(outcome), Answer::Finished(result)) => {

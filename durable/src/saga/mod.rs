@@ -40,7 +40,7 @@ pub use greenroom_protocols_core::saga::{
     StepGraphError,
 };
 pub use handle::{AnySagas, Sagas, SagasExt};
-pub(crate) use hosted::visit_sagas;
+pub(crate) use hosted::{visit_awaited_sagas, visit_sagas};
 pub(crate) use idempotency_keys::Executor;
 #[cfg(any(feature = "postgres", feature = "testkit"))]
 pub use inbox::InboxSaga;

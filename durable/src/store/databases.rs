@@ -66,6 +66,21 @@ struct Entry {
 type Found = Result<Option<Record>, PostgresError>;
 
 impl Databases {
+    /// Returns the SQL that creates all objects of a cluster in the search path.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn schema_sql() -> String {
+        let parts = [
+            PostgresEntityStore::SCHEMA_SQL,
+            PostgresStorage::SCHEMA_SQL,
+            PostgresLogStore::SCHEMA_SQL,
+            greenroom_protocols::internal::OWNERS_SCHEMA_SQL,
+            ClusterTables::SCHEMA_SQL,
+            placement::SCHEMA_SQL,
+        ];
+        parts.join(";")
+    }
+
     /// Checks that each database in `list` belongs to the same store and holds the given shards. If
     /// all are empty, it records that. Pass the [`id`](Self::id) of an earlier start as
     /// `expected_id` if it is known, so that a list of empty databases is refused too.
@@ -508,15 +523,7 @@ impl Catalog {
         state: &str,
     ) -> Result<Record, PostgresError> {
         let Range { start, end } = shards.shards();
-        let tables = [
-            PostgresEntityStore::SCHEMA_SQL,
-            PostgresStorage::SCHEMA_SQL,
-            PostgresLogStore::SCHEMA_SQL,
-            greenroom_protocols::internal::OWNERS_SCHEMA_SQL,
-            ClusterTables::SCHEMA_SQL,
-            placement::SCHEMA_SQL,
-        ];
-        let tables = tables.join(";");
+        let tables = Databases::schema_sql();
 
         let pool = &self.pool;
         pool.create_schema(&self.postgres).await?;
@@ -536,6 +543,10 @@ impl Catalog {
             let cluster_id = self.postgres.expected_cluster_id();
             let insert = format!("INSERT INTO greenroom_cluster VALUES ({cluster_id})");
             transaction.batch_execute(&insert).await?;
+
+            // The tables may come from a migration that ran elsewhere, as in a template database.
+            let adopt = ClusterTables::adopt_sql();
+            transaction.batch_execute(&adopt).await?;
         }
 
         let record = Record::read(&transaction).await?;

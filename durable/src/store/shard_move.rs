@@ -433,7 +433,7 @@ async fn list_rows(source: &Side, shards: ShardRange) -> Result<Vec<Rows>, Postg
 
     if shards.first() == 0 {
         list.extend([
-            rows("greenroom_owners", "name", "0", ClusterTables::SYSTEM_ROW),
+            rows("greenroom_owners", "name", "0", ClusterTables::LABEL_ROWS),
             rows("greenroom_logs", "log", "0", "true"),
             rows(
                 "greenroom_log_entries",

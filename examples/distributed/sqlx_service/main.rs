@@ -32,6 +32,7 @@ use greenroom::durable::Inbox;
 use greenroom::postgres::Postgres;
 use greenroom::prelude::*;
 use sqlx::PgPool;
+use sqlx::postgres::PgPoolOptions;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tracing_subscriber::filter::LevelFilter;
@@ -71,26 +72,30 @@ async fn main() -> ActorResult {
     schema.execute(&pool).await?;
 
     let system = System::new("signups");
-    start_workflows(&system, &args.postgres, &pool).await?;
+    let cluster = start_workflows(&system, &args.postgres).await?;
 
     let listener = TcpListener::bind(args.listen).await?;
     let address = listener.local_addr()?;
     serve(&system, listener, pool);
+    cluster.finish_setup();
     println!("listening on {address}");
 
     Ok(system.shutdown_on_signal().await?)
 }
 
-async fn start_workflows(system: &System, url: &str, pool: &PgPool) -> ActorResult {
+async fn start_workflows(system: &System, url: &str) -> Result<Cluster, Failure> {
     let cluster = Cluster::builder().postgres(url).start(system).await?;
 
-    let onboarding = Onboarding { pool: pool.clone() };
+    // Tasks and projections that wait for a lock would take all connections of a shared pool.
+    let own_pool = || PgPoolOptions::new().max_connections(4).connect_lazy(url);
+
+    let onboarding = Onboarding { pool: own_pool()? };
     cluster.durable(move |_| onboarding.clone()).await?;
-    cluster.project(listing::projection(pool.clone())).await?;
+    cluster.project(listing::projection(own_pool()?)).await?;
 
     // This creates the SQL function `greenroom_send`.
     cluster.inbox(Inbox::postgres(&Postgres::new(url)?)).await?;
-    Ok(())
+    Ok(cluster)
 }
 
 /// Serves the routes until `system` shuts down.

@@ -20,18 +20,24 @@ use greenroom_resilience::logging;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
-use tokio_postgres::config::{Host, TargetSessionAttrs};
+use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Config, Error};
 
 use super::connection::Connection;
 use super::password::likely_mistake;
 use super::{Postgres, PostgresError};
+use crate::error_chain::format_chain;
 
 /// How long a host has to itself. A healthy one answers within that time, so it stays in use.
 const HEAD_START: Duration = Duration::from_secs(1);
 
-const DEFAULT_PORT: u16 = 5432;
+pub(super) const DEFAULT_PORT: u16 = 5432;
+
+/// tokio-postgres-rustls finds the hash for the binding only in some kinds of signatures.
+const NO_CHANNEL_BINDING: &str = "`channel_binding=require` needs TLS, a SCRAM password, and a \
+    server certificate that is not signed with RSA-PSS, ECDSA with SHA-512 or Ed25519; use \
+    `sslmode=verify-full` and `sslrootcert` instead";
 
 /// The host that is tried first.
 #[derive(Default)]
@@ -162,6 +168,11 @@ impl Connector {
     /// Makes a wrong password transient if it can change, because it may not have been updated yet.
     /// Adds the likely mistake in the password of `config`.
     fn explain(&self, error: Error, config: &Config) -> PostgresError {
+        // The driver has no type for this error.
+        if format_chain(&error).contains("server did not use channel binding") {
+            return PostgresError::config_caused_by(NO_CHANNEL_BINDING.to_owned(), error);
+        }
+
         // Class 28 of SQLSTATE is "invalid authorization specification".
         let refusal = error.as_db_error();
         let Some(refusal) = refusal.filter(|refusal| refusal.code().code().starts_with("28"))
@@ -283,6 +294,9 @@ fn with_one_host(all: &Config, host: usize) -> Config {
 
     if let Some(address) = all.get_hostaddrs().get(host) {
         one.hostaddr(*address);
+    } else if !matches!(all.get_hosts()[host], Host::Tcp(_)) {
+        // As in libpq, because a server offers no TLS on its socket.
+        one.ssl_mode(SslMode::Disable);
     }
     if let Some(user) = all.get_user() {
         one.user(user);
@@ -357,10 +371,13 @@ mod tests {
         let parse = |hosts: &str| format!("{hosts} {rest}").parse::<Config>().unwrap();
         for (all, second) in [
             ("host=a,b port=1,2", "host=b port=2"),
-            ("host=a,/run port=1", "host=/run port=1"),
+            ("host=/run,b port=1", "host=b port=1"),
             ("host=a,b hostaddr=::1,::2", "host=b hostaddr=::2 port=5432"),
         ] {
             assert_eq!(with_one_host(&parse(all), 1), parse(second));
         }
+
+        let socket = with_one_host(&parse("host=a,/run"), 1);
+        assert_eq!(socket.get_ssl_mode(), SslMode::Disable);
     }
 }

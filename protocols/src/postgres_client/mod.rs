@@ -2,11 +2,12 @@
 
 mod connection;
 mod connector;
+mod parameters;
 mod password;
 #[doc(hidden)]
 pub mod placement;
 pub(crate) mod pool;
-mod privileges;
+pub(crate) mod privileges;
 mod shard_range;
 mod tls;
 mod url;
@@ -18,6 +19,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use greenroom::Failure;
+use greenroom_resilience::unstable::is_transient_sqlstate;
 use thiserror::Error;
 use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, SslMode};
@@ -184,19 +186,13 @@ impl PostgresError {
     #[doc(hidden)]
     #[must_use]
     pub fn is_transient(&self) -> bool {
-        // Connection failures, conflicts, a lack of space or connections, shutdowns, lock timeouts,
-        // a primary that has become read-only, and an idle transaction that the server has ended.
-        const TRANSIENT: [&str; 7] = ["08", "40", "53", "57", "55P03", "25006", "25P03"];
-
         match self {
             Self::Config { .. } | Self::DataLost(_) => false,
             Self::Mismatch(_) | Self::Moved(_) => false,
             Self::Database { source, .. } => source.is_transient(),
-            Self::Request(_) => self.code().is_none_or(|state| {
-                TRANSIENT
-                    .iter()
-                    .any(|prefix| state.code().starts_with(prefix))
-            }),
+            Self::Request(_) => self
+                .code()
+                .is_none_or(|state| is_transient_sqlstate(state.code())),
             Self::Unavailable(_) | Self::Unreplicated => true,
         }
     }
@@ -206,8 +202,8 @@ impl Postgres {
     /// Parses a `postgres://` URL or a `key=value` connection string, and reads the files that it
     /// names. Does not connect.
     ///
-    /// Apart from TLS and `password_file`, the parameters are those of [`tokio_postgres::Config`].
-    /// Unlike in libpq:
+    /// The parameters are those of libpq and of sqlx, and `password_file`. One that asks for a
+    /// protection which this client lacks, such as `sslcrl`, is refused. Unlike in libpq:
     ///
     /// - A server on another host must be authenticated, with `sslmode=verify-full` and
     ///   `sslrootcert`, or with `channel_binding=require`. `sslmode=disable` waives that.
@@ -218,7 +214,9 @@ impl Postgres {
     ///   self-signed one with `-addext basicConstraints=CA:FALSE`. Without `sslrootcert`, version 1
     ///   works over TLS 1.3.
     /// - `target_session_attrs=primary` is treated as `read-write`.
-    /// - `PG*` environment variables and `.pgpass` are not read.
+    /// - `.pgpass` and service files are not read. `PGHOST`, `PGPORT`, `PGDATABASE`, `PGUSER`,
+    ///   `PGPASSWORD`, `PGSSLMODE`, `PGSSLROOTCERT`, `PGSSLCERT` and `PGSSLKEY` fill in what the
+    ///   URL lacks, and the other variables are ignored.
     ///
     /// # Errors
     ///
@@ -230,7 +228,7 @@ impl Postgres {
             tls,
             password_file,
             is_password_decoded,
-        } = url::parse(url)?;
+        } = url::parse(url, &|name| std::env::var(name).ok())?;
         let has_roots = tls.root_certificate.is_some();
         let (mode, tls) = tls.connector()?;
         config.ssl_mode(mode);
@@ -370,8 +368,7 @@ impl Postgres {
         Err(PostgresError::config(
             "the URL does not authenticate a server on another host, so whoever intercepts the \
              connection can read and change all data; add `sslmode=verify-full` and `sslrootcert`, \
-             or `channel_binding=require`, or on a network that is secured otherwise, \
-             `sslmode=disable`",
+             or on a network that is secured otherwise, `sslmode=disable`",
         ))
     }
 
@@ -422,9 +419,7 @@ impl Postgres {
     #[must_use]
     pub fn for_tool(&self) -> Self {
         let mut postgres = self.clone();
-        postgres
-            .config
-            .application_name("greenroom export or import");
+        postgres.config.application_name("greenroom command");
         postgres
     }
 

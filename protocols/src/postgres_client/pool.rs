@@ -263,18 +263,8 @@ impl PostgresPool {
     ) -> Result<Row, PostgresError> {
         let connect = || async { Ok((self.begin_sql().await?, self.get().await?)) };
         let (begin, connection) = retry(reconnect_timeout, connect).await?;
-        let transaction = PostgresTransaction(Some(connection));
-
-        // After an error, `COMMIT` rolls back.
         let begin = [begin, &self.on_begin_sql].concat();
-        let statements = pipelined(
-            transaction.batch_execute(&begin),
-            transaction.query_typed_one(sql, parameters),
-        );
-        let (((), row), ()) = pipelined(statements, transaction.batch_execute("COMMIT")).await?;
-
-        transaction.release()?;
-        Ok(row)
+        run_between(connection, &begin, sql, parameters).await
     }
 
     /// Like [`commit_one`](Self::commit_one), but without the pool's settings, for a function that
@@ -295,6 +285,20 @@ impl PostgresPool {
 
         let no_row = || PostgresError::Unavailable("a function has returned no row".to_owned());
         rows.pop().ok_or_else(no_row)
+    }
+
+    /// Like [`call`](Self::call), for a query of tables that the application uses too. It leaves no
+    /// predicate lock that could abort a serializable transaction, and fails if row-level security
+    /// could hide a row.
+    #[doc(hidden)]
+    pub async fn read_shared(
+        &self,
+        sql: &str,
+        parameters: &[(&(dyn ToSql + Sync), Type)],
+    ) -> Result<Row, PostgresError> {
+        let begin = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL row_security = off";
+        let connection = retry(Duration::ZERO, || self.get()).await?;
+        run_between(connection, begin, sql, parameters).await
     }
 
     /// Closes the connections that are not in use.
@@ -399,6 +403,26 @@ impl PostgresPool {
 
         Ok(row.try_get(0)?)
     }
+}
+
+/// Sends `begin`, `sql` and `COMMIT` in one round trip.
+async fn run_between(
+    connection: PooledConnection,
+    begin: &str,
+    sql: &str,
+    parameters: &[(&(dyn ToSql + Sync), Type)],
+) -> Result<Row, PostgresError> {
+    let transaction = PostgresTransaction(Some(connection));
+
+    // After an error, `COMMIT` rolls back.
+    let statements = pipelined(
+        transaction.batch_execute(begin),
+        transaction.query_typed_one(sql, parameters),
+    );
+    let (((), row), ()) = pipelined(statements, transaction.batch_execute("COMMIT")).await?;
+
+    transaction.release()?;
+    Ok(row)
 }
 
 /// Closes the connections that a peak has left behind, until the pool is dropped.

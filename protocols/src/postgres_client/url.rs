@@ -1,4 +1,4 @@
-//! Extracts the libpq parameters that tokio-postgres 0.7 does not accept, and explains mistakes.
+//! Splits a URL between tokio-postgres and our [`Extras`], and explains mistakes.
 //!
 //! # Design
 //!
@@ -12,8 +12,10 @@ use std::path::PathBuf;
 
 use percent_encoding::percent_decode_str;
 use tokio_postgres::Config;
+use tokio_postgres::config::Host;
 
 use super::PostgresError;
+use super::parameters::{Authority, Environment, Extras, Reader};
 use super::tls::TlsOptions;
 
 const ESCAPE_IN_URL: &str = "if the password has one of `@ / ? & %`, percent-encode it, as in \
@@ -55,7 +57,7 @@ impl Parameter<'_> {
 
 /// Parses a URL or a `key=value` connection string. Errors never quote `url`, which may contain a
 /// password.
-pub(super) fn parse(url: &str) -> Result<Parsed, PostgresError> {
+pub(super) fn parse(url: &str, environment: Environment<'_>) -> Result<Parsed, PostgresError> {
     let url = url.trim_start_matches('\u{feff}');
     let syntax = Syntax::of(url.trim())?;
     let (base, parameters) = match syntax {
@@ -67,31 +69,33 @@ pub(super) fn parse(url: &str) -> Result<Parsed, PostgresError> {
     };
     check_password_is_separate(base, &parameters)?;
 
-    let mut tls = TlsOptions::default();
-    let mut password_file = None;
+    let (base, authority) = split_authority(base)?;
+
+    let mut extras = Extras::default();
     let mut rest = Vec::new();
     for parameter in &parameters {
-        let value = parameter.value.clone();
-        match &*parameter.key() {
-            "sslmode" => tls.mode = Some(value),
-            "sslrootcert" => tls.root_certificate = Some(value),
-            "sslcert" => tls.certificate = Some(value),
-            "sslkey" => tls.key = Some(value),
-            "password_file" => password_file = Some(value.into()),
-            "target_session_attrs" if value == "primary" => {
-                rest.push("target_session_attrs=read-write");
-            }
-            _ => {
-                // One at a time, to know which of them is at fault.
-                if let Err(error) = syntax.parse(base, &[&rest[..], &[parameter.text]].concat()) {
-                    return Err(syntax.explain(base, &parameters, parameter, &error));
-                }
-                rest.push(parameter.text);
+        let key = parameter.key();
+        if key == "target_session_attrs" && parameter.value == "primary" {
+            rest.push("target_session_attrs=read-write");
+        } else if extras.read(&key, &parameter.value)? == Reader::Driver {
+            // One at a time, to know which of them is at fault.
+            rest.push(parameter.text);
+            if let Err(error) = syntax.parse(&base, &rest) {
+                return Err(syntax.explain(&base, &parameters, parameter, &error));
             }
         }
     }
 
-    let mut config = syntax.parse(base, &rest).map_err(|_| invalid_base())?;
+    let mut config = syntax.parse(&base, &rest).map_err(|_| invalid_base())?;
+    if extras.password_file.is_some() && config.get_password().is_some() {
+        let reason = "the URL has both a password and `password_file`; remove one";
+        return Err(PostgresError::config(reason));
+    }
+
+    let is_verbatim = |password| str::from_utf8(password).is_ok_and(|text| url.contains(text));
+    let is_password_decoded =
+        syntax == Syntax::Url && !config.get_password().is_none_or(is_verbatim);
+    extras.complete(&mut config, authority, environment)?;
 
     // tokio-postgres refuses TLS without a host name, even if the name is not checked.
     if config.get_hosts().is_empty() {
@@ -102,21 +106,45 @@ pub(super) fn parse(url: &str) -> Result<Parsed, PostgresError> {
     }
 
     check_hosts(&config)?;
-    if password_file.is_some() && config.get_password().is_some() {
-        let reason = "the URL has both a password and `password_file`; remove one";
-        return Err(PostgresError::config(reason));
-    }
-
-    let is_verbatim = |password| str::from_utf8(password).is_ok_and(|text| url.contains(text));
-    let is_password_decoded =
-        syntax == Syntax::Url && !config.get_password().is_none_or(is_verbatim);
 
     Ok(Parsed {
         config,
-        tls,
-        password_file,
+        tls: extras.tls,
+        password_file: extras.password_file,
         is_password_decoded,
     })
+}
+
+/// Takes the hosts out of `base`, which is a URL without its query, or empty. The driver would add
+/// those of the parameters to them.
+fn split_authority(base: &str) -> Result<(String, Authority), PostgresError> {
+    let Some((scheme, _)) = base.split_once("://") else {
+        return Ok((String::new(), Authority::default()));
+    };
+
+    let start = base
+        .find('@')
+        .map_or(scheme.len() + "://".len(), |at| at + 1);
+    let len = base[start..].find('/').unwrap_or(base.len() - start);
+    let (list, path) = base[start..].split_at(len);
+
+    let config = format!("postgres://{list}").parse::<Config>();
+    let config = config.map_err(|_| invalid_base())?;
+    let name = |host: &Host| match host {
+        Host::Tcp(name) => name.clone(),
+        #[cfg(unix)]
+        Host::Unix(path) => path.display().to_string(),
+    };
+
+    // The colons of an IPv6 address are in brackets.
+    let has_port = |host: &str| host.rsplit(']').next().is_some_and(|end| end.contains(':'));
+    let mut authority = Authority::default();
+    authority.hosts.extend(config.get_hosts().iter().map(name));
+    if list.split(',').any(has_port) {
+        authority.ports.extend(config.get_ports());
+    }
+
+    Ok((format!("{}{path}", &base[..start]), authority))
 }
 
 impl Syntax {
@@ -310,11 +338,65 @@ mod tests {
             "host=db sslmode = verify-full password='it\\'s sslmode=x' user=ann dbname=shop \
              sslrootcert='my ca.pem' target_session_attrs=primary",
         ] {
-            let Parsed { config, tls, .. } = parse(url).unwrap();
+            let Parsed { config, tls, .. } = parse(url, &|_| None).unwrap();
             assert_eq!(config.get_password(), Some(&b"it's sslmode=x"[..]));
             assert_eq!(config.get_dbname(), Some("shop"));
             assert_eq!(tls.mode.as_deref(), Some("verify-full"));
             assert_eq!(tls.root_certificate.as_deref(), Some("my ca.pem"));
+        }
+    }
+
+    #[test]
+    fn forms_of_libpq_and_sqlx_mean_what_they_do_there() {
+        let environment = |name: &str| match name {
+            "PGUSER" => Some("ann".to_owned()),
+            "PGPORT" => Some("7".to_owned()),
+            _ => None,
+        };
+
+        for (url, expected) in [
+            ("postgres://db?port=6432", "host=db port=6432 user=ann"),
+            ("postgres://bo@[::1]/x", "host=::1 port=7 user=bo dbname=x"),
+            ("postgres://db:1?host=/run", "host=/run port=1 user=ann"),
+            (
+                "postgres://?host=a,b&port=1,2",
+                "host=a,b port=1,2 user=ann",
+            ),
+            (
+                "host=db keepalives_count=3 sslrootcert=''",
+                "host=db port=7 user=ann keepalives_retries=3",
+            ),
+            (
+                "postgres://db?gssencmode=disable&client_encoding=utf8&statement-cache-capacity=0",
+                "host=db port=7 user=ann",
+            ),
+            (
+                "postgres://db?options[search_path]=a%20b&options=-cjit%3Doff",
+                r"host=db port=7 user=ann options='-c search_path=a\\ b -cjit=off'",
+            ),
+        ] {
+            let Parsed { config, tls, .. } = parse(url, &environment).unwrap();
+            assert_eq!(config, expected.parse().unwrap(), "{url}");
+            assert_eq!(tls.root_certificate, None);
+        }
+
+        let tls = parse("postgres://db?ssl-mode=REQUIRE&ssl-ca=a", &environment)
+            .unwrap()
+            .tls;
+        assert_eq!(tls.mode.as_deref(), Some("require"));
+        assert_eq!(tls.root_certificate.as_deref(), Some("a"));
+    }
+
+    #[test]
+    fn protection_that_the_client_lacks_is_refused() {
+        for parameter in [
+            "gssencmode=require",
+            "require_auth=scram-sha-256",
+            "ssl_min_protocol_version=TLSv1.3",
+            "sslcrl=revoked.pem",
+        ] {
+            let error = parse(&format!("host=db {parameter}"), &|_| None).unwrap_err();
+            assert!(error.to_string().contains("cannot honor"), "{error}");
         }
     }
 
@@ -329,7 +411,7 @@ mod tests {
             ("postgres://ann@db/shop?ssl%6Dode=require", "ann"),
             (" postgres://ann@db/shop?sslmode=require\n", "ann"),
         ] {
-            let Parsed { config, tls, .. } = parse(url).unwrap();
+            let Parsed { config, tls, .. } = parse(url, &|_| None).unwrap();
             assert_eq!(config.get_user(), Some(user), "{url}");
             assert_eq!(
                 config.get_hosts(),

@@ -13,7 +13,7 @@ use greenroom::remote::routing::{RouterStats, ShardRouter};
 use greenroom::remote::{Node, RemoteMessage};
 use greenroom::{Actor, KeyedActors, ShutdownPhase, SpawnKeyedActors, System};
 use greenroom_protocols_core::sharding::{
-    LeaseRenewal, RegionInput, ShardMap, ShardingConfig, shard_of,
+    Intake, LeaseRenewal, RegionInput, ShardMap, ShardingConfig, shard_of,
 };
 use tokio::time::timeout;
 
@@ -253,6 +253,14 @@ impl Sharding {
         let _ = self.region.tell(input).await;
     }
 
+    /// Sets which shards this node may be given. A `Cluster` calls this.
+    #[doc(hidden)]
+    pub async fn set_intake(&self, intake: Intake) {
+        let input = DriverMsg::Input(RegionInput::SetIntake(intake));
+        // A stopped region gets no shards.
+        let _ = self.region.tell(input).timeout(Duration::MAX).await;
+    }
+
     /// Hands off all of this node's shards, if another node can take them, and stops accepting new
     /// ones. A system shutdown does this automatically before it stops any actor.
     ///
@@ -483,6 +491,8 @@ impl ShardingBuilder {
                 "shards",
                 leave_timeout,
                 async move || {
+                    handle.set_intake(Intake::Closed).await;
+
                     // Resign first, because a shard that is released during a change of the
                     // coordinator would wait for that change.
                     if let Some(log) = log {

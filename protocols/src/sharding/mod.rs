@@ -16,6 +16,8 @@ mod wall_clock;
 mod golden_tests;
 
 #[doc(inline)]
+#[doc(hidden)] // For `greenroom-cluster`.
+pub use greenroom_protocols_core::sharding::Intake;
 pub use greenroom_protocols_core::sharding::{Hashing, PauseReason, ShardMap, ShardingConfig};
 pub use handle::{Sharding, ShardingBuilder};
 pub use lease::ShardLease;

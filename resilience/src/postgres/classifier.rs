@@ -4,8 +4,8 @@ use std::error::Error;
 use std::io;
 
 use super::error_chain::{AsError, chain, find_sqlstate};
-use super::sqlstate;
 use crate::classification::Classification;
+use crate::sqlstate;
 
 /// Classifies the result of one statement that runs outside a transaction block, as listed in
 /// `docs/resilience/postgres.md` in the repository.

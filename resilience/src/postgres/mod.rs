@@ -36,7 +36,6 @@ mod classifier;
 mod deadpool_transaction;
 mod error_chain;
 mod open_transaction;
-mod sqlstate;
 #[cfg(feature = "sqlx")]
 mod sqlx_transaction;
 #[cfg(feature = "tokio-postgres")]

@@ -20,10 +20,19 @@ use std::time::Duration;
 
 use super::attempt::{BoxFuture, Phase, Progress};
 use super::error_chain::{AsError, find_sqlstate};
-use super::sqlstate;
 use super::transaction::IsolationLevel;
 use crate::classification::Classification;
 use crate::deadline::Deadline;
+use crate::sqlstate;
+
+/// The SQLSTATE code for a write on a standby, or in a read-only transaction.
+const READ_ONLY: &str = "25006";
+
+/// The SQLSTATE code for a statement that needs a transaction block, outside one.
+const NO_TRANSACTION: &str = "25P01";
+
+/// The SQLSTATE code for a savepoint that does not exist.
+const NO_SAVEPOINT: &str = "3B001";
 
 /// The statement that makes a `COMMIT` fail, with an error that says why.
 const GUARD: &str = "DECLARE greenroom_guard CURSOR WITH HOLD FOR \
@@ -205,10 +214,7 @@ async fn roll_back<'a, D: Error + 'static>(
 }
 
 fn is_mark_missing(error: &(dyn Error + 'static)) -> bool {
-    matches!(
-        find_sqlstate(error),
-        Some(sqlstate::NO_TRANSACTION | sqlstate::NO_SAVEPOINT)
-    )
+    matches!(find_sqlstate(error), Some(NO_TRANSACTION | NO_SAVEPOINT))
 }
 
 /// Returns the final phase of an attempt that failed with `error`: `Unusable` if its SQLSTATE means
@@ -218,7 +224,7 @@ fn phase_after(error: &(dyn Error + 'static)) -> Option<Phase> {
     let classification = sqlstate::classify(code);
 
     // After a failover, only a new connection reaches the new primary.
-    let is_unusable = code == sqlstate::READ_ONLY || classification == Classification::Unknown;
+    let is_unusable = code == READ_ONLY || classification == Classification::Unknown;
     if is_unusable {
         Some(Phase::Unusable(classification))
     } else {

@@ -365,7 +365,12 @@ fn find_bin_dir() -> Option<PathBuf> {
     let debian = versions.map(|version| version.path().join("bin"));
     let path = env::var_os("PATH").unwrap_or_default();
     let has_server = |dir: &Path| dir.join("initdb").exists();
-    debian
+
+    // The full tier runs the tests with another version too.
+    let chosen = env::var_os("GREENROOM_POSTGRES_BIN").map(PathBuf::from);
+    chosen
+        .into_iter()
+        .chain(debian)
         .chain(env::split_paths(&path))
         .find(|candidate| has_server(candidate))
 }

@@ -11,11 +11,12 @@ use greenroom_durable::inspect::{Sample, Statistics};
 use greenroom_durable::postgres::Databases;
 use greenroom_protocols::journal::{JournalStore, PostgresStorage};
 use greenroom_protocols::postgres::{Postgres, PostgresError, ShardRange};
-use greenroom_protocols::replicated_log::external::ClusterTables;
+use greenroom_protocols::replicated_log::external::{ClusterTables, Label};
 use greenroom_resilience::logging;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
+use super::mark;
 use crate::backend::system_name::{self, Place};
 use crate::config::{BackendKind, Config};
 use crate::error::ClusterError;
@@ -23,10 +24,10 @@ use crate::node::{EntityWrites, Registry};
 
 /// The start of the schema's name. A schema named just like the cluster could also be named like
 /// the role, and would then receive the application's own tables through the default `search_path`.
-const SCHEMA_PREFIX: &str = "greenroom_";
+pub(super) const SCHEMA_PREFIX: &str = "greenroom_";
 
 /// The longest cluster name, because PostgreSQL truncates identifiers to 63 bytes.
-const MAX_CLUSTER_NAME_LEN: usize = 63 - SCHEMA_PREFIX.len();
+pub(super) const MAX_CLUSTER_NAME_LEN: usize = 63 - SCHEMA_PREFIX.len();
 
 /// How long a start waits for a database that does not respond.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -97,13 +98,9 @@ pub(super) async fn within<T>(
     timeout(START_TIMEOUT, call).await.map_err(late)?
 }
 
-/// Records the system of a node with the default cluster name. If another was first, it refuses a
-/// node that has not set that name.
-async fn claim_system(config: &Config, databases: &Databases) -> Result<(), ClusterError> {
-    let Some(own) = config.claiming_system() else {
-        return Ok(());
-    };
-
+/// Records the mark, and the system of a node with the default cluster name. If another system was
+/// first, it refuses a node that has not set that name.
+async fn record_labels(config: &Config, databases: &Databases) -> Result<(), ClusterError> {
     // A node on Raft or etcd starts without the first of several databases. Those then keep another
     // system out of the cluster, and a cluster with other logs cannot use the schema.
     let postgres = databases.unsharded();
@@ -114,12 +111,18 @@ async fn claim_system(config: &Config, databases: &Databases) -> Result<(), Clus
         return Ok(());
     }
 
-    let owner = within(ClusterTables::claim_system(&postgres, own)).await;
-    let owner = owner.map_err(|error| explain(config, &error))?;
-    match config.required_system() {
-        Some(own) => system_name::compare(own, Some(&owner), Place::Postgres(&postgres)),
-        None => Ok(()),
+    if let Some(own) = config.claiming_system() {
+        let owner = within(ClusterTables::record_label(&postgres, Label::System, own)).await;
+        let owner = owner.map_err(|error| explain(config, &error))?;
+        if let Some(own) = config.required_system() {
+            system_name::compare(own, Some(&owner), Place::Postgres(&postgres))?;
+        }
     }
+
+    // Last, so that a node which is refused has not locked the others out.
+    let recorded = within(mark::record(config, &postgres)).await;
+    let recorded = recorded.map_err(|error| explain(config, &error))?;
+    mark::compare(config, recorded.as_deref(), &postgres)
 }
 
 /// Adds the key and a remedy to an `error` with which a database could not be opened.
@@ -166,7 +169,7 @@ impl Database {
         };
 
         let (databases, storage) = open.await.map_err(|error| explain(config, &error))?;
-        claim_system(config, &databases).await?;
+        record_labels(config, &databases).await?;
 
         let journals = JournalStore::open(system, "postgres-journals", storage)
             .await

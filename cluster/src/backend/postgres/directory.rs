@@ -31,7 +31,9 @@ impl Directory {
 
     fn owner_of(&self, public_key: &[u8]) -> Option<NodeName> {
         let view = self.view.lock();
-        let mut members = view.members().filter(|member| !member.has_left);
+        let mut members = view
+            .members()
+            .filter(|member| !member.has_left || member.is_operator());
         let owner = members.find(|member| member.public_key == public_key)?;
         Some(owner.id.name.clone())
     }

@@ -17,13 +17,18 @@
 
 mod database;
 mod directory;
+mod mark;
+mod operator;
 mod preparation;
 mod recovery;
+mod schema_sql;
 mod session;
 mod view;
 
 pub(super) use database::{Database, list, schema};
+pub(crate) use operator::{OperatorKey, cluster_names};
 pub(crate) use preparation::Prepared;
 pub(super) use preparation::{check_schema, find_old_node, has_data_of};
 pub(crate) use recovery::raise_cluster_id;
+pub use schema_sql::{inbox_sql, schema_sql};
 pub(super) use session::join;

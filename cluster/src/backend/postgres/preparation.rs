@@ -7,11 +7,12 @@ use std::sync::Arc;
 use greenroom::remote::{NodeBuilder, NodeBuilderExt, NodeKey};
 use greenroom_durable::postgres::Databases;
 use greenroom_protocols::postgres::{Postgres, PostgresError};
-use greenroom_protocols::replicated_log::external::{ClusterState, ClusterTables};
+use greenroom_protocols::replicated_log::external::{ClusterState, ClusterTables, Label};
 use tokio::net::lookup_host;
 
 use super::database::{explain, first_database, list, schema, within};
 use super::directory::Directory;
+use super::mark;
 use crate::backend::shared_settings;
 use crate::backend::storage::REPLICATED_DIR;
 use crate::backend::system_name::{self, Place};
@@ -38,7 +39,7 @@ impl Prepared {
         shared_settings::check_no_replicas(config)?;
 
         let postgres = first_database(config)?;
-        let checked = check_system(config, &postgres).await;
+        let checked = check_labels(config, &postgres).await;
         checked.map_err(|error| explain(config, &error))??;
 
         let state = within(ClusterTables::inspect(&postgres)).await;
@@ -89,7 +90,7 @@ pub(in crate::backend) async fn check_schema(config: &Config) -> Result<(), Clus
 
     // Opening the databases reports any other error.
     let postgres = first_database(config)?;
-    let Ok(checked) = check_system(config, &postgres).await else {
+    let Ok(checked) = check_labels(config, &postgres).await else {
         return Ok(());
     };
     checked?;
@@ -128,7 +129,7 @@ pub(in crate::backend) async fn has_data_of(
 ) -> Result<bool, ClusterError> {
     let postgres = first_database(config)?.schema(&schema(cluster));
     let find = async {
-        let owner = ClusterTables::system(&postgres).await?;
+        let owner = ClusterTables::label(&postgres, Label::System).await?;
         if let (Some(owner), Some(own)) = (&owner, &config.system_name)
             && owner != own
         {
@@ -146,17 +147,22 @@ pub(in crate::backend) async fn has_data_of(
     }
 }
 
-/// Refuses a node without a cluster name if the schema belongs to another system. The outer error
-/// means that the database cannot be read.
-async fn check_system(
+/// Refuses a node that lacks the cluster's mark, and one without a cluster name if the schema
+/// belongs to another system. The outer error means that the database cannot be read.
+async fn check_labels(
     config: &Config,
     postgres: &Postgres,
 ) -> Result<Result<(), ClusterError>, PostgresError> {
+    let recorded = within(ClusterTables::label(postgres, Label::Mark)).await?;
+    if let Err(error) = mark::compare(config, recorded.as_deref(), postgres) {
+        return Ok(Err(error));
+    }
+
     let Some(own) = config.required_system() else {
         return Ok(Ok(()));
     };
 
-    let recorded = within(ClusterTables::system(postgres)).await?;
+    let recorded = within(ClusterTables::label(postgres, Label::System)).await?;
     let place = Place::Postgres(postgres);
     Ok(system_name::compare(own, recorded.as_deref(), place))
 }
@@ -228,9 +234,20 @@ async fn own_ip(postgres: &Postgres) -> IpAddr {
     }
     destinations.extend(ELSEWHERE);
 
-    let mut sources = destinations.into_iter().filter_map(source_ip);
-    let external = sources.find(|source| !source.is_loopback());
-    external.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST))
+    best_source(destinations.into_iter().filter_map(source_ip))
+}
+
+/// Returns the first of `sources` that other hosts are most likely to reach. On EKS with IPv6, a
+/// Pod reaches a database with IPv4 from a link-local address that exists only on its own host.
+fn best_source(sources: impl Iterator<Item = IpAddr>) -> IpAddr {
+    let is_link_local = |source: &IpAddr| match source {
+        IpAddr::V4(source) => source.is_link_local(),
+        IpAddr::V6(source) => source.is_unicast_link_local(),
+    };
+
+    let external = sources.filter(|source| !source.is_loopback());
+    let best = external.min_by_key(is_link_local);
+    best.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST))
 }
 
 /// Asks the routing table for the source address of packets to `destination`. It sends none.
@@ -244,4 +261,22 @@ fn source_ip(destination: IpAddr) -> Option<IpAddr> {
     // Any port has the same route.
     socket.connect((destination, 1)).ok()?;
     Some(socket.local_addr().ok()?.ip())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn link_local_address_is_the_last_resort() {
+        for (sources, expected) in [
+            ("127.0.0.1 10.0.0.1 10.0.0.2", "10.0.0.1"),
+            ("169.254.172.2 169.254.172.2 fd00::2", "fd00::2"),
+            ("127.0.0.1 169.254.0.1", "169.254.0.1"),
+            ("::1", "127.0.0.1"),
+        ] {
+            let sources = sources.split(' ').map(|source| source.parse().unwrap());
+            assert_eq!(best_source(sources).to_string(), expected);
+        }
+    }
 }

@@ -38,6 +38,7 @@ impl EntityActor {
             } => {
                 self.on_delete(last_deletion, is_forced).await?;
             }
+            Repair::CancelTimer(position) => return self.on_cancel_timer(position).await,
         }
 
         self.failed_rebuild = None;
@@ -114,6 +115,35 @@ impl EntityActor {
             "an operator has deleted an entity"
         );
         Ok(())
+    }
+
+    /// It loads no state, which the release that has set the timer may have changed too.
+    async fn on_cancel_timer(&mut self, position: Position) -> Result<(), Refusal> {
+        let key = ShardKey::Queue(position).encode();
+        let entry = self.shard.get(key.clone()).await?;
+        let Some(Queued::Message { to, body, .. }) = entry.as_deref().map(decode).transpose()?
+        else {
+            return Ok(());
+        };
+        let Some(timer) = body.timer.as_ref().filter(|_| to.key == self.key) else {
+            return Ok(());
+        };
+
+        if run_user_code(|| Ok(self.host.registered.has_handler_for(&body.payload)))? {
+            return Err(Refusal::failed(
+                "the node that runs the entity has a handler for this timer, so it is not stranded",
+            ));
+        }
+
+        // The timers in memory are about to differ from the stored ones.
+        self.activation = None;
+        self.commit_records(|this, commit| {
+            commit.delete(key);
+            commit.delete(EntityKeys(&this.key).timer(&timer.name, position));
+            commit.remove_timer(this.shard.number(), Arc::clone(&this.key), to, position);
+            Ok(())
+        })?;
+        self.flush().await
     }
 
     /// Retries or discards a parked message of this entity, and returns whether there was one.

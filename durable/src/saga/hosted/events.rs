@@ -96,6 +96,8 @@ pub(super) enum Expected {
     Running,
     Nothing,
     Anything,
+    /// What the last [`Effect::Store`] has changed, so the load must wait until that is durable.
+    Stored,
 }
 
 pub(super) struct Loaded {

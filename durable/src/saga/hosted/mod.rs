@@ -31,5 +31,5 @@ mod golden_tests;
 
 pub(super) use client::SagaClient;
 pub(super) use host::SagaHost;
-pub(crate) use unfinished::visit_sagas;
+pub(crate) use unfinished::{visit_awaited_sagas, visit_sagas};
 pub(super) use wire::{Action, Answer, SagaResult};

@@ -130,6 +130,10 @@ impl BucketStore {
 
     async fn try_load(&self, load: &Load) -> Result<Loaded, Refusal> {
         let Self { keys, shard, .. } = self;
+        if load.expected == Expected::Stored {
+            shard.flush(AwaitedWrite::Last).await?;
+        }
+
         let stored = async {
             if load.expected == Expected::Nothing && !keys.exists(shard, &load.id).await? {
                 Ok(StoredSaga::default())

@@ -117,6 +117,7 @@ pub(super) struct Entry {
 pub(super) struct Start {
     /// That of the step graph.
     pub(super) fingerprint: u32,
+    /// Empty once the saga is erased, which no encoded value is.
     pub(super) input: Bytes,
     /// The number of the saga in its idempotency keys.
     pub(super) number: u64,
@@ -160,6 +161,11 @@ impl Entry {
     pub(super) fn has_request(&self) -> bool {
         let is_signal = |record| matches!(record, &SagaLogRecord::Signaled(..));
         self.start.is_some() || self.records.iter().any(is_signal)
+    }
+
+    pub(super) fn is_erased(&self) -> bool {
+        let start = self.start.as_ref();
+        start.is_some_and(|start| start.input.is_empty())
     }
 
     /// Returns the value of the signal of `step`, if it has arrived with this entry.
@@ -212,6 +218,13 @@ impl Keys {
     /// Returns the ID in a key of an index.
     pub(super) fn listed(key: &[u8]) -> String {
         String::from_utf8_lossy(key.get(3..).unwrap_or_default()).into_owned()
+    }
+
+    /// Returns the ID in the key of a saga's record.
+    pub(super) fn saga_of(key: &[u8]) -> String {
+        let rest = key.get(3..).unwrap_or_default();
+        let id = rest.split(|byte| *byte == END).next().unwrap_or_default();
+        String::from_utf8_lossy(id).into_owned()
     }
 
     fn saga(self, id: &str, suffix: &[u8]) -> Vec<u8> {
@@ -291,6 +304,11 @@ impl Keys {
             } else {
                 saga.log.push(decode(&value)?);
             }
+        }
+
+        // An erasure at the moment of the expiry can store the start again, without the outcome.
+        if saga.outcome.is_none() && saga.log.first().is_some_and(Entry::is_erased) {
+            saga.log.clear();
         }
         Ok(saga)
     }

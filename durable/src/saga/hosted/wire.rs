@@ -15,7 +15,7 @@ use crate::store::records::{Address, Position};
 use crate::store::task_records::Callback;
 use crate::wire::{Message, Response, StartMessage};
 
-/// The encoded result of a saga, which is empty if it could not be stored.
+/// The encoded result of a saga, which is empty if it could not be stored, or was erased.
 pub(crate) type SagaResult = Result<Bytes, Aborted>;
 
 /// The message type of the actor of a bucket. The short names keep it small on the wire.
@@ -113,6 +113,8 @@ pub(crate) enum Action {
     ClearDoubt,
     /// Answers once the store has caught up with the earlier requests to the node.
     Probe,
+    /// Erases the data of a finished saga, and answers once that is durable.
+    Erase,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

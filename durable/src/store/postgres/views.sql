@@ -2,11 +2,23 @@
 -- `saga/hosted/stored.rs`.
 -- Each `OFFSET 0` keeps a query's conditions from being evaluated on other kinds of records.
 
--- `text` cannot hold a zero byte, so a name with one is escaped.
-CREATE OR REPLACE FUNCTION greenroom_text(bytes bytea) RETURNS text LANGUAGE sql STABLE AS $$
-    SELECT CASE position(decode('00', 'hex') IN bytes)
-        WHEN 0 THEN convert_from(bytes, 'UTF8') ELSE encode(bytes, 'escape') END
-$$;
+-- A name is escaped if `text` cannot hold it: it has a zero byte, or a character that the encoding of
+-- the database lacks.
+CREATE OR REPLACE FUNCTION greenroom_text(bytes bytea) RETURNS text LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    IF position(decode('00', 'hex') IN bytes) > 0 THEN
+        RETURN encode(bytes, 'escape');
+    ELSIF getdatabaseencoding() = 'UTF8' THEN
+        -- It saves the subtransaction below.
+        RETURN convert_from(bytes, 'UTF8');
+    END IF;
+
+    BEGIN
+        RETURN convert_from(bytes, 'UTF8');
+    EXCEPTION WHEN untranslatable_character THEN
+        RETURN encode(bytes, 'escape');
+    END;
+END $$;
 
 CREATE OR REPLACE FUNCTION greenroom_number(bytes bytea) RETURNS bigint LANGUAGE sql STABLE AS $$
     SELECT ('x' || encode(bytes, 'hex'))::bit(64)::bigint

@@ -23,7 +23,7 @@ use greenroom_machine::Machine;
 
 use super::config::{ShardingConfig, long_poll_timeout};
 use super::hashing::hash;
-use super::message::{LeaseGrant, LeaseRenewal};
+use super::message::{Intake, LeaseGrant, LeaseRenewal};
 use super::pause::Pause;
 use super::rebalance::{Assignment, WeightedNode, rebalance_partitions};
 use super::shard_map::{Owner, ShardMap, ShardMapCommand};
@@ -34,7 +34,7 @@ use crate::Health;
 ///
 /// A shard is reassigned only after its owner has released it or the owner's lease has expired.
 /// A node that is not [healthy](Health) gets no more shards of a type than it has, and loses them
-/// if it is impaired and a healthy node can take them.
+/// if it is impaired and a healthy node can take them. Its [`Intake`] can hold back further moves.
 ///
 /// The coordinator starts from a [`ShardMap`] in which it holds the [latest
 /// epoch](ShardMapCommand::ClaimCoordinator). The driver must deliver its grants only while the
@@ -134,6 +134,11 @@ impl NodeState {
     fn health(&self) -> Health {
         let renewal = self.last_renewal.as_ref();
         renewal.map_or(Health::Withdrawn, |renewal| renewal.health)
+    }
+
+    fn intake(&self) -> Intake {
+        let renewal = self.last_renewal.as_ref();
+        renewal.map_or(Intake::Closed, |renewal| renewal.intake)
     }
 
     fn update_digest(&mut self, unhosted_types: &BTreeSet<String>) {
@@ -284,7 +289,7 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         state.is_losing_shards = is_losing_shards;
 
         let previous = previous.unwrap_or_default();
-        if previous.released != renewal.released {
+        if previous.released != renewal.released || previous.intake != renewal.intake {
             self.needs_reconcile = true;
         }
 
@@ -521,17 +526,28 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         let mut batch = Batch::new();
         let mut moves: BTreeMap<N, Moves> = BTreeMap::new();
         for (name, plan) in &self.plans {
+            // An owner that is no host is leaving or impaired.
+            let hosts = plan.hosts.iter().map(|host| &host.node);
+            let is_open =
+                |node: &&N| self.nodes.get(node).map(NodeState::intake) == Some(Intake::Open);
+            let proven: BTreeSet<_> = hosts.filter(is_open).collect();
+
             let mut unowned = BTreeMap::new();
             for (shard, target) in (0..).zip(&plan.targets) {
                 // A target that has stopped taking shards is replaced by the next rebalance. A new
                 // type has no such target, since it is assigned as soon as it has a plan.
-                let state = self.nodes.get(target);
-                if state.is_none_or(|state| state.weight_for(name) == 0) {
+                let state = self
+                    .nodes
+                    .get(target)
+                    .filter(|state| state.weight_for(name) > 0);
+                let intake = state.map_or(Intake::Closed, NodeState::intake);
+                if intake == Intake::Closed {
                     continue;
                 }
 
                 match self.active_owner(name, shard) {
                     Some(owner) if owner.node == *target || !self.may_move => {}
+                    Some(owner) if intake == Intake::Probation && proven.contains(&owner.node) => {}
                     Some(owner) => {
                         let moves = moves.entry(owner.node.clone()).or_default();
                         moves.entry(name.clone()).or_default().insert(shard);

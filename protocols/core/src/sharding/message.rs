@@ -8,6 +8,25 @@ use serde::{Deserialize, Serialize};
 use super::pause::Pause;
 use crate::Health;
 
+/// Which shards a node may be given.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Intake {
+    /// Its share.
+    #[default]
+    Open,
+    /// None from a node that could keep them, unless that is on probation too. Its program may
+    /// still fail to start, and its shards would then be unavailable for a whole lease.
+    Probation,
+    /// None, because it has begun to stop. This is final.
+    Closed,
+}
+
+impl Intake {
+    fn is_open(&self) -> bool {
+        *self == Self::Open
+    }
+}
+
 /// A lease renewal request, which a region sends repeatedly to the coordinator. It also reports the
 /// actor types that the node hosts and the shards that it has released.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -33,6 +52,9 @@ pub struct LeaseRenewal {
     pub released: BTreeMap<String, BTreeMap<u32, u64>>,
     /// The [`digest`](LeaseGrant::digest) of the latest grant that the sender accepted.
     pub seen_digest: u64,
+    /// Which shards the sender may be given.
+    #[serde(default, skip_serializing_if = "Intake::is_open")]
+    pub intake: Intake,
 }
 
 impl LeaseRenewal {

@@ -31,7 +31,7 @@ mod shard_map;
 pub use config::ShardingConfig;
 pub use coordinator::{Input, Output, ShardCoordinator};
 pub use hashing::{Hashing, shard_of, stable_hash};
-pub use message::{LeaseGrant, LeaseRenewal};
+pub use message::{Intake, LeaseGrant, LeaseRenewal};
 pub use pause::{Pause, PauseReason};
 pub use rebalance::{Assignment, WeightedNode, rebalance};
 pub use region::{RegionInput, RegionOutput, ShardRegion};

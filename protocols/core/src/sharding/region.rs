@@ -6,7 +6,7 @@ use std::time::Duration;
 use greenroom_machine::Machine;
 
 use super::config::{ShardingConfig, local_lease_duration, long_poll_timeout, renewal_timeout};
-use super::message::{LeaseGrant, LeaseRenewal, OwnerChanges};
+use super::message::{Intake, LeaseGrant, LeaseRenewal, OwnerChanges};
 use super::pause::Pause;
 use super::shard_map::Owner;
 use crate::Health;
@@ -74,6 +74,8 @@ pub enum RegionInput<N> {
     SetWeight(u32),
     /// Sets the node's health. The shards of an impaired node move to healthy ones.
     SetHealth(Health),
+    /// Sets which shards the node may be given, unless it is closed.
+    SetIntake(Intake),
 }
 
 /// An output of [`ShardRegion`].
@@ -358,6 +360,13 @@ impl<N: Clone + Ord> Machine for ShardRegion<N> {
                 shard,
                 epoch,
             } => self.handle_released(now, actor_type, shard, epoch),
+            // A change that was on its way must not undo the beginning of a shutdown.
+            RegionInput::SetIntake(_) | RegionInput::SetWeight(1..)
+                if self.renewal.intake == Intake::Closed => {}
+            RegionInput::SetIntake(intake) => {
+                self.renewal.intake = intake;
+                self.renew(now);
+            }
             RegionInput::SetWeight(weight) => {
                 self.renewal.weight = weight;
                 self.renew(now);

@@ -39,7 +39,7 @@ const SELECT_STATE: &str = "
     FROM greenroom_cluster";
 
 /// Adds the row that `cluster.sql` describes, unless it exists.
-pub(super) const RECORD_DATABASE_SQL: &str = "
+const RECORD_DATABASE_SQL: &str = "
     INSERT INTO greenroom_owners
         SELECT 'database', oid::bigint, 0 FROM pg_database WHERE datname = current_database()
         ON CONFLICT DO NOTHING";
@@ -68,7 +68,7 @@ pub struct ClusterTables {
     /// The rounds have a connection of their own, so that no other request delays a renewal.
     rounds: Statements,
     /// Shared by all logs and replicators.
-    shared: Statements,
+    pub(super) shared: Statements,
     store_id: String,
     cluster_id: i16,
 }
@@ -147,6 +147,14 @@ pub struct ClusterRows {
     pub leaders: BTreeMap<String, LeaderRow>,
 }
 
+impl MemberRow {
+    /// Returns whether the row only publishes the key of an operator's command.
+    #[must_use]
+    pub const fn is_operator(&self) -> bool {
+        self.has_left && self.address.is_empty()
+    }
+}
+
 impl ClusterState {
     /// Returns `None` unless the schema belongs to a cluster on PostgreSQL alone.
     #[doc(hidden)]
@@ -194,7 +202,23 @@ impl ClusterState {
 
 impl ClusterTables {
     #[doc(hidden)]
-    pub const SCHEMA_SQL: &str = include_str!("cluster.sql");
+    pub const SCHEMA_SQL: &str = concat!(include_str!("cluster.sql"), include_str!("round.sql"));
+
+    /// The part of the schema that a migration replaces.
+    #[doc(hidden)]
+    pub const FUNCTION_SQL: &str = include_str!("round.sql");
+
+    /// Makes a schema count as the original, wherever its tables were created.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn adopt_sql() -> String {
+        format!(
+            "DELETE FROM greenroom_origin;
+            INSERT INTO greenroom_origin SELECT 'greenroom_origin'::regclass;
+            DELETE FROM greenroom_owners WHERE name = 'database';
+            {RECORD_DATABASE_SQL}"
+        )
+    }
 
     /// Returns `postgres` as the first database of a cluster on PostgreSQL alone. A schema is
     /// created for that kind of cluster, and one of another kind is refused.
@@ -226,6 +250,23 @@ impl ClusterTables {
             return Ok(None);
         }
         ClusterState::expect(&transaction, postgres.coordination).await
+    }
+
+    /// Like [`inspect`](Self::inspect), but returns `None` for another kind of cluster.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the database is unavailable.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn inspect_any(postgres: &Postgres) -> Result<Option<ClusterState>, PostgresError> {
+        let transaction = PostgresPool::new(postgres, 1, "10s").begin().await?;
+        if Record::find(&transaction).await?.is_none() {
+            return Ok(None);
+        }
+        ClusterState::read(&transaction).await
     }
 
     /// Returns whether a cluster of any kind uses the schema. It has no time limit.
@@ -407,7 +448,7 @@ fn decode_health(position: i16) -> Health {
     listed.copied().unwrap_or(Health::Withdrawn)
 }
 
-fn decode_rows(rows: &[Row]) -> Result<ClusterRows, StoreError> {
+pub(super) fn decode_rows(rows: &[Row]) -> Result<ClusterRows, StoreError> {
     let mut decoded = ClusterRows::default();
     for row in rows {
         let number = |name| column(row, name).map(i64::cast_unsigned);

@@ -25,6 +25,10 @@ pub(crate) mod conversion;
 #[cfg(feature = "postgres")]
 pub(crate) mod export;
 #[cfg(feature = "postgres")]
+mod labels;
+#[cfg(feature = "postgres")]
+mod operator_row;
+#[cfg(feature = "postgres")]
 mod postgres;
 #[cfg(feature = "postgres")]
 mod recovery;
@@ -32,8 +36,6 @@ mod replica;
 #[cfg(feature = "postgres")]
 mod statements;
 mod store;
-#[cfg(feature = "postgres")]
-mod system_record;
 
 pub use backend::{Election, ExternalLogExt};
 #[cfg(feature = "postgres")]
@@ -41,6 +43,9 @@ pub use backend::{Election, ExternalLogExt};
 pub use cluster_tables::{
     ClusterRows, ClusterState, ClusterTables, LeaderRow, MemberRow, RoundRequest,
 };
+#[cfg(feature = "postgres")]
+#[doc(hidden)]
+pub use labels::Label;
 #[cfg(feature = "postgres")]
 pub use postgres::PostgresLogStore;
 pub use store::{LogStore, Page, Position, StoreError};

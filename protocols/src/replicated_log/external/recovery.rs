@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::Client;
 
-use super::cluster_tables::{ClusterTables, RECORD_DATABASE_SQL};
+use super::cluster_tables::ClusterTables;
 use crate::postgres_client::{Postgres, PostgresError, PostgresPool};
 
 /// The time between two reads of the members.
@@ -134,10 +134,8 @@ async fn raise(
     let reset = format!(
         "UPDATE greenroom_cluster SET cluster_id = {cluster_id}, has_lost_data = false;
         DELETE FROM greenroom_members;
-        DELETE FROM greenroom_origin;
-        INSERT INTO greenroom_origin SELECT 'greenroom_origin'::regclass;
-        DELETE FROM greenroom_owners WHERE name = 'database';
-        {RECORD_DATABASE_SQL}"
+        {}",
+        ClusterTables::adopt_sql()
     );
     transaction.batch_execute(&reset).await?;
     transaction.finish("COMMIT").await

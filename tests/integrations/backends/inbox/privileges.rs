@@ -186,3 +186,44 @@ async fn grants_of_the_guides_suffice_for_a_node_a_sender_and_a_reader() {
         execute(&reader, &format!("TABLE greenroom_shop.greenroom_{view}")).await;
     }
 }
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn row_level_security_is_refused_instead_of_hiding_the_rows() {
+    let server = server();
+    server.psql("CREATE ROLE node LOGIN");
+    server.psql(&format!(
+        "{}{}",
+        Inbox::SCHEMA_SQL,
+        Inbox::grants_sql("node")
+    ));
+    server.psql("ALTER TABLE greenroom_inbox ENABLE ROW LEVEL SECURITY");
+
+    let cluster = start(builder(&server)).await;
+    let refusal = start_inbox(&cluster, &database_as(&server, "node"))
+        .await
+        .unwrap_err();
+    assert!(refusal.contains("row-level security"), "{refusal}");
+    stop(&cluster).await;
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn polling_leaves_no_predicate_lock_that_could_abort_a_sender() {
+    let server = server();
+    server.psql("ALTER DATABASE postgres SET default_transaction_isolation = serializable");
+    let client = connect(&server.connection_string()).await;
+
+    // The locks of a committed transaction stay while one that overlaps it is open.
+    let other = connect(&server.connection_string()).await;
+    execute(&other, "BEGIN; SELECT 1").await;
+
+    let cluster = start(builder(&server)).await;
+    let lists = start_inbox(&cluster, &database_as(&server, "greenroom")).await;
+    expect_taken(&client, &lists.unwrap(), 1).await;
+
+    let locks = "SELECT count(*) FROM pg_locks
+        WHERE mode = 'SIReadLock' AND relation::regclass::text LIKE 'greenroom_inbox%'";
+    assert_eq!(server.query(locks), "0");
+    stop(&cluster).await;
+}

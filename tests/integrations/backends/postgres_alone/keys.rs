@@ -40,7 +40,8 @@ fn register(server: &Server, node: &Node, key: &NodeKey) {
     let nonce = node.generation().nonce().cast_signed();
     server.psql(&format!(
         "INSERT INTO {SCHEMA}.greenroom_members VALUES (1, '{}', {number}, {nonce}, '127.0.0.1:1',
-            '\\x{hex}', '', 60000, 1, '{{}}', '{{}}', false)",
+            '\\x{hex}', '', 60000, 1, '{{}}', '{{}}', false);
+        UPDATE {SCHEMA}.greenroom_cluster SET processes = processes || 1::bigint",
         node.name()
     ));
 }

@@ -14,6 +14,7 @@ use greenroom_support::postgres::Server;
 use greenroom_support::wait::eventually;
 
 use super::server;
+use crate::projections::fixture::connect;
 
 const LOG: &str = "locks";
 
@@ -141,4 +142,47 @@ async fn late_round_and_removed_member_change_nothing() {
 
     assert_eq!(first.round(|_| {}).await.leaders[LOG].version, 1);
     assert_eq!(leader(&second.round(claim(1)).await), (Some(2), 2));
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn round_reads_no_more_pages_under_an_old_snapshot() {
+    let server = server();
+    let [mut first, mut second] = leader_and_follower(&server).await;
+
+    let holder = connect(&server.connection_string()).await;
+    let snapshot = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1";
+    holder.batch_execute(snapshot).await.unwrap();
+
+    let pages = |version: i64| {
+        let round = format!(
+            "SELECT count(*) FROM shop.greenroom_round_v3(
+                'shop', (SELECT store_id FROM shop.greenroom_database), 0::smallint, 0, NULL,
+                1, 'n1', 1, 0, '', '', '', 60000, {version} + 1, '{{}}', '{{}}', false,
+                '{{}}', '{{}}', '{{}}', '{{}}', '{{}}', '{{}}')"
+        );
+
+        // The first run fills the caches of the session.
+        let explain = "EXPLAIN (ANALYZE, BUFFERS, FORMAT YAML)";
+        let plan = server.query(&format!(
+            "BEGIN; {round}; ROLLBACK; BEGIN; {explain} {round}; ROLLBACK"
+        ));
+        let (_, rest) = plan.split_once("Shared Hit Blocks: ").expect(&plan);
+        rest.split_whitespace()
+            .next()
+            .unwrap()
+            .parse::<u32>()
+            .unwrap()
+    };
+    let before = pages(first.row.version);
+
+    for _ in 0..2_000 {
+        first.round(|_| {}).await;
+        second.round(|_| {}).await;
+    }
+    let dead = [(2, second.row.version)].into();
+    first.round(|request| request.dead = dead).await;
+
+    let after = pages(first.row.version);
+    assert!(after < before + 20, "{before} pages have become {after}");
 }

@@ -6,6 +6,7 @@ use super::requests::deny_suspended;
 use super::{Limit, SagaBucket, Slot};
 use crate::saga::hosted::active::Active;
 use crate::saga::hosted::events::{Caller, Effect, Expected, Load, Loaded};
+use crate::saga::hosted::stored::Entry;
 use crate::saga::hosted::traces::HashedStart;
 use crate::saga::hosted::wire::Action;
 use crate::wire::Refusal;
@@ -60,7 +61,7 @@ impl SagaBucket {
             unreachable!("a slot waits until its load has ended");
         };
 
-        let Loaded { stored, traced } = match loaded {
+        let Loaded { mut stored, traced } = match loaded {
             Ok(loaded) => loaded,
             Err(Refusal::Failed(reason)) => return self.on_unusable(id, reason, pending),
             Err(refusal) => {
@@ -72,6 +73,12 @@ impl SagaBucket {
         };
 
         if let Some(outcome) = &stored.outcome {
+            let is_asked = |(action, _): &(Action, _)| matches!(action, Action::Erase);
+            let has_data = |first: &Entry| first.start.is_some() && !first.is_erased();
+            if pending.waiting.iter().any(is_asked) && stored.log.first().is_some_and(has_data) {
+                return self.erase(id, outcome, stored.log.swap_remove(0), pending);
+            }
+
             for (action, caller) in pending.waiting {
                 let answer = self.serve_finished(outcome, &stored.log, action, &caller);
                 self.effects.answer(caller, answer);

@@ -10,6 +10,7 @@
 mod attempts;
 mod commits;
 mod drain;
+mod erasure;
 mod failing;
 mod invariants;
 mod loads;

@@ -130,6 +130,7 @@ impl SagaBucket {
             }
             Action::Status => state(SagaState::Active(saga.status(&self.catalog.executor))),
             Action::Settled => Answer::Done,
+            Action::Erase => Answer::Nothing,
             Action::Start(input) | Action::Run(input) => {
                 let checked =
                     self.check_repeat(&saga.input.record, saga.starter.as_deref(), input, &caller);
@@ -197,6 +198,7 @@ impl SagaBucket {
                     Err(denial) => denial.into(),
                 }
             }
+            Action::Erase => Answer::Done,
             Action::Status => state(SagaState::Finished(match outcome.result {
                 Ok(_) => SagaOutcome::Completed,
                 Err(_) => SagaOutcome::Compensated,

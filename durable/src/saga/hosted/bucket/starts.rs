@@ -132,6 +132,11 @@ impl SagaBucket {
             (Some(_), _) => return Err(Denial::DuplicateId),
         }
 
+        // After an erasure, any input may be a repeat.
+        if stored.is_empty() {
+            return Ok(());
+        }
+
         let definition = self.catalog.current();
         match definition.is_same_input(stored, input) {
             Ok(true) => Ok(()),

@@ -311,3 +311,48 @@ fn unsent_grant_does_not_answer_a_renewal_after_the_expiry() {
         "{outputs:?}"
     );
 }
+
+#[test]
+fn node_on_probation_takes_only_the_shards_that_a_proven_one_cannot_keep() {
+    let with_newcomer = |intake| {
+        let mut group = Group::new(&[&[CART], &[CART]]);
+        group.join(&[]);
+        group.input(2, RegionInput::SetIntake(intake));
+        group.input(2, RegionInput::Host(CART.to_owned()));
+        group.run(ms(1_000));
+        assert!(group.moving(0, CART).is_empty() && group.moving(1, CART).is_empty());
+        group
+    };
+
+    for input in [
+        RegionInput::SetWeight(0),
+        RegionInput::SetHealth(Health::Impaired),
+    ] {
+        let mut group = with_newcomer(Intake::Probation);
+        group.input(0, input);
+        group.run(ms(400));
+        assert_eq!(group.moving(0, CART), group.owned(0, CART));
+        assert!(group.moving(1, CART).is_empty());
+
+        for shard in group.moving(0, CART) {
+            group.release(0, CART, shard);
+        }
+        group.run(ms(10));
+        assert!(!group.owned(2, CART).is_empty());
+    }
+
+    for (before, node, after, moves) in [
+        (Intake::Probation, 2, Intake::Open, true),
+        (Intake::Probation, 0, Intake::Probation, true),
+        (Intake::Closed, 2, Intake::Open, false),
+    ] {
+        let mut group = with_newcomer(before);
+        group.input(node, RegionInput::SetIntake(after));
+        group.run(ms(10));
+        assert_eq!(
+            !group.moving(0, CART).is_empty(),
+            moves,
+            "{before:?}, {after:?}"
+        );
+    }
+}

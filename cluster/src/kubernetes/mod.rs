@@ -5,6 +5,8 @@
 //! kube's own constructor installs a process-wide rustls provider, after which the application can
 //! no longer install its own. The client is therefore assembled here, with an explicit provider.
 
+mod ca_file;
+
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -21,6 +23,7 @@ use rustls::{ClientConfig, RootCertStore};
 use secrecy::ExposeSecret;
 use tower::{BoxError, ServiceBuilder};
 
+use self::ca_file::CaFile;
 use crate::config::KubernetesConfig;
 use crate::error::ClusterError;
 
@@ -157,9 +160,15 @@ fn tls_config(config: &Config) -> Result<ClientConfig, BoxError> {
         );
     }
 
-    let builder = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
-        .with_safe_default_protocol_versions()?
-        .with_root_certificates(roots);
+    let provider = Arc::new(aws_lc_rs::default_provider());
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        .with_safe_default_protocol_versions()?;
+    let builder = match config.root_cert_file.clone() {
+        Some(path) => builder
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(CaFile { path, provider })),
+        None => builder.with_root_certificates(roots),
+    };
 
     let user = &config.auth_info;
     let chain_data = user.client_certificate_data.as_deref();
