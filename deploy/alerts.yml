@@ -3,6 +3,45 @@
 groups:
   - name: greenroom
     rules:
+      # A failed scrape ends all series of a node, which resolves every other alert about it. This
+      # one stays until the node returns, or leaves the targets.
+      - alert: GreenroomNodeDown
+        expr: >
+          up == 0
+          and on (job) count by (job) (last_over_time(greenroom_members{state="alive"}[7d]))
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} does not answer its scrapes."
+          description: Restart it. If it is a voter, the cluster tolerates one failure less.
+          runbook: docs/runbooks/nodes.md
+
+      # Discovery can drop the targets of dead nodes. After you remove a cluster, silence this for a
+      # week.
+      - alert: GreenroomClusterDown
+        expr: >
+          count by (job) (last_over_time(greenroom_members{state="alive"}[7d]))
+          unless count by (job) (greenroom_members{state="alive"})
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No node of {{ $labels.job }} reports metrics."
+          description: All nodes are down, or Prometheus cannot reach them. No other alert can fire.
+          runbook: docs/runbooks/nodes.md
+
+      # The others notice a voter whose target is gone, even if nothing is written.
+      - alert: GreenroomVoterMissing
+        expr: max by (job) (greenroom_voters_missing) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} voters of {{ $labels.job }} are not running."
+          description: '"greenroom members" shows which. Restart or replace them before another fails.'
+          runbook: docs/runbooks/nodes.md
+
       - alert: GreenroomComponentDown
         expr: greenroom_component_up == 0
         for: 1m

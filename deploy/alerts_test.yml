@@ -142,3 +142,25 @@ tests:
         eval_time: 10m
         exp_samples:
           - { labels: '{alertname="GreenroomProjectionLagging",name="carts/slow"}', value: 1 }
+
+  - name: a dead voter and a dead cluster are reported after their series have gone stale
+    interval: 1m
+    input_series:
+      - { series: 'up{job="shop",instance="a"}', values: 1x4 0x25 }
+      - { series: 'up{job="shop",instance="b"}', values: 1x14 stale }
+      - { series: 'up{job="other",instance="c"}', values: 0x30 }
+      - { series: 'greenroom_members{job="shop",instance="a",state="alive"}', values: 2x4 stale }
+      - { series: 'greenroom_members{job="shop",instance="b",state="alive"}', values: 2x4 1x9 stale }
+      - { series: 'greenroom_voters_missing{job="shop",instance="b"}', values: 0x4 1x9 stale }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 4m, exp_samples: [] }
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples:
+          - { labels: '{alertname="GreenroomNodeDown",job="shop"}', value: 1 }
+          - { labels: '{alertname="GreenroomVoterMissing",job="shop"}', value: 1 }
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="GreenroomNodeDown",job="shop"}', value: 1 }
+          - { labels: '{alertname="GreenroomClusterDown",job="shop"}', value: 1 }
