@@ -183,6 +183,7 @@ async fn start_gets_a_new_id_and_an_outcome_is_shown_but_neither_is_retried() {
 
     for (line, reason) in [
         (format!("parked retry {start}"), "retry-as"),
+        (format!("parked retry-as {start} order"), "in use"),
         (format!("parked show {start}"), "no outcome"),
         (format!("parked retry {outcome}"), "erasure"),
         (format!("parked retry-as {outcome} other"), "erasure"),

@@ -32,6 +32,10 @@ use crate::wire::{Receipt, Refusal};
 /// The size at which a batch ends, which is well below the limit of a remote message.
 const BATCH_SIZE: usize = 256 << 10;
 
+/// The size of the batches in flight at which a lane waits. Their messages are in memory meanwhile,
+/// however many recipients refuse them.
+const LANE_SIZE: usize = 4 << 20;
+
 /// The delays before a recipient that was unavailable is tried again. A recovery is noticed within
 /// 2 s.
 const UNAVAILABLE_BACKOFF: Backoff =
@@ -95,6 +99,8 @@ struct Lane {
     /// By virtual time, and then by arrival.
     ready: BTreeMap<(u64, u64), Ready>,
     in_flight: usize,
+    /// The size of those batches.
+    size: usize,
 }
 
 #[derive(Default)]
@@ -137,6 +143,11 @@ pub(crate) struct DeliveryBatch {
 }
 
 impl DeliveryBatch {
+    pub(crate) fn size(&self) -> usize {
+        let messages = self.channels.iter().flat_map(|(_, messages)| messages);
+        messages.map(|message| message.size).sum()
+    }
+
     /// Returns the shard of the timers in this batch, which is that of its recipient.
     pub(crate) fn timer_shard(&self) -> Option<u32> {
         let mut routes = self.channels.iter().map(|(turn, _)| &turn.route);
@@ -535,7 +546,7 @@ impl MessageDispatcher {
         loop {
             let limit = self.config.max_concurrent_recipients;
             let lanes = self.lanes.values_mut();
-            let mut open = lanes.filter(|lane| lane.in_flight < limit);
+            let mut open = lanes.filter(|lane| lane.in_flight < limit && lane.size < LANE_SIZE);
             let ((time, _), ready) = open.find_map(|lane| lane.ready.pop_first())?;
             self.virtual_time = self.virtual_time.max(time);
 
@@ -561,8 +572,11 @@ impl MessageDispatcher {
             if channels.is_empty() {
                 self.links.remove(&id);
             } else {
-                self.lane(&id.to, id.path).in_flight += 1;
-                return Some(DeliveryBatch { link: id, channels });
+                let batch = DeliveryBatch { link: id, channels };
+                let lane = self.lane(&batch.link.to, batch.link.path);
+                lane.in_flight += 1;
+                lane.size += batch.size();
+                return Some(batch);
             }
         }
     }
@@ -610,14 +624,16 @@ impl MessageDispatcher {
         batch: DeliveryBatch,
         receipts: Option<Vec<Receipt>>,
     ) -> Vec<Settlement> {
+        let lane = self.lane(&batch.link.to, batch.link.path);
+        lane.in_flight -= 1;
+        lane.size -= batch.size();
+
         let mut settlements = Vec::new();
         let mut channels = batch.channels.into_iter();
         let is_unavailable = receipts.is_none();
         for (receipt, (turn, sent)) in receipts.into_iter().flatten().zip(&mut channels) {
             self.settle(now, turn, sent, receipt, &mut settlements);
         }
-
-        self.lane(&batch.link.to, batch.link.path).in_flight -= 1;
 
         // The channels without a receipt return to the front of the link, in the same order.
         let unanswered: Vec<_> = channels.map(|(turn, _)| turn).collect();

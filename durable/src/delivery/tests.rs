@@ -506,3 +506,28 @@ fn quiet_sender_waits_for_at_most_one_batch_of_a_busy_one() {
         assert!(is_sent, "it must be in one of the next two batches");
     });
 }
+
+#[test]
+fn large_messages_to_many_recipients_are_not_all_in_flight_at_once() {
+    let config = DurableConfig::default();
+    let mut dispatcher = MessageDispatcher::new(config, &Partitions::default(), 0);
+    for id in 1..=1_000 {
+        let size = 300_000;
+        let message = Pending {
+            size,
+            ..pending(Position::from([0, 1, id]))
+        };
+        dispatcher.insert(route(id, id), message, false);
+    }
+
+    while dispatcher.len() > 0 {
+        let batches = Vec::from_iter(std::iter::from_fn(|| dispatcher.poll(Duration::ZERO)));
+        let size: usize = batches.iter().map(DeliveryBatch::size).sum();
+        assert!((1..5 << 20).contains(&size), "{size} bytes are in flight");
+
+        for batch in batches {
+            let receipts = accept_all(&batch);
+            dispatcher.complete(Duration::ZERO, batch, Some(receipts));
+        }
+    }
+}

@@ -16,13 +16,17 @@ use smol_str::SmolStr;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-const INITIAL_LIMIT: usize = 16;
-
 /// With two, the next step is in the mailbox when a handler ends.
 const LIMITS: RangeInclusive<usize> = 2..=256;
 
+/// The handler may be slow. If not, the limit doubles with each round trip.
+const INITIAL_LIMIT: usize = *LIMITS.start();
+
 /// What the steps in flight may add to twice the lowest latency, for each other and other callers.
 const QUEUEING_TARGET: Duration = Duration::from_millis(100);
+
+/// The most that they may add in all. The lowest latency can include the steps of other nodes.
+const MAX_QUEUEING: Duration = Duration::from_millis(500);
 
 /// The entries for which the table keeps its memory after a burst.
 const MIN_CAPACITY: usize = 1_024;
@@ -85,7 +89,8 @@ impl Queue {
     /// Adapts the limit to the `latency` of the step that has had `permit`.
     fn on_answered(&mut self, permit: OwnedSemaphorePermit, latency: Duration) {
         self.lowest_latency = self.lowest_latency.min(latency);
-        let is_late = latency > 2 * self.lowest_latency + QUEUEING_TARGET;
+        let allowance = (self.lowest_latency + QUEUEING_TARGET).min(MAX_QUEUEING);
+        let is_late = latency > self.lowest_latency + allowance;
         let has_waiting = self.steps >= self.limit;
 
         if is_late && self.limit > *LIMITS.start() {

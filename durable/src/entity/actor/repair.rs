@@ -176,6 +176,12 @@ impl EntityActor {
                 discard(&self.shard, position, &parked, &mut commit).await?
             }
             (Resolution::Retry, ParkCause::Failures) => Continuation::Retry,
+            // It would be parked again, behind later starts.
+            (Resolution::RetryAs(id), ParkCause::TakenId) if id == parked.to.key => {
+                return Err(Refusal::failed(
+                    "that is the ID which is in use; choose a new one",
+                ));
+            }
             (Resolution::RetryAs(id), ParkCause::TakenId) => {
                 redirect(&self.shard, position, &parked, id, &mut commit).await?;
                 Continuation::Remove

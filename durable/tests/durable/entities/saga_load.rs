@@ -126,6 +126,7 @@ fn backlog_for_one_entity_is_worked_off_at_its_rate_and_lets_other_callers_throu
     // of the fast one share writes of 2 ms.
     let cases = [
         (SECOND / 10, 300, 30 * SECOND),
+        (SECOND, 20, 20 * SECOND),
         (Duration::ZERO, 1_000, SECOND / 2),
     ];
     for (work, orders, as_messages) in cases {
@@ -146,7 +147,7 @@ fn backlog_for_one_entity_is_worked_off_at_its_rate_and_lets_other_callers_throu
             let elapsed = began_at.elapsed();
             assert!(results.iter().all(|result| matches!(result, Ok(Ok(())))));
             assert!(elapsed.mul_f64(0.8) <= as_messages, "{elapsed:?}");
-            assert!(delay < SECOND, "{delay:?}");
+            assert!(delay < SECOND.max(4 * work), "{delay:?}");
             assert_eq!(shows.get(&0).sold().await.unwrap(), orders);
         });
     }
