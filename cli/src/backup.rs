@@ -110,10 +110,11 @@ async fn save(
     output: &Output,
 ) -> Result<BackupInfo> {
     ensure!(
-        connection.database.url.is_none(),
-        "a cluster on PostgreSQL alone has all of its data there; save it with `pg_dump`"
+        connection.database_url().is_none(),
+        "save a cluster on PostgreSQL alone with `pg_dump`; for the backup of a node on Raft, give \
+         its `admin.listen` in --endpoint"
     );
-    let client = connection.http_client()?;
+    let client = connection.client()?;
 
     let exists = || {
         let path = path.display();

@@ -15,7 +15,7 @@ use reqwest::{Certificate, Method, Response, StatusCode, Url, redirect};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
-use crate::database::{Database, URL_VARIABLE};
+use crate::database::{Database, url_of_nodes};
 
 /// The environment variable for the token. It has no flag, because other users can see arguments.
 const TOKEN_VARIABLE: &str = "GREENROOM_TOKEN";
@@ -99,13 +99,14 @@ fn read_token_file(path: &Path) -> Result<String> {
 }
 
 impl Connection {
+    /// Returns the URL of the database, if that and not an endpoint leads to the cluster.
+    pub(crate) fn database_url(&self) -> Option<String> {
+        let of_nodes = || url_of_nodes().filter(|_| self.endpoint.is_none());
+        self.database.url.clone().or_else(of_nodes)
+    }
+
     pub(crate) fn client(&self) -> Result<Client> {
-        let of_nodes = || {
-            env::var(URL_VARIABLE)
-                .ok()
-                .filter(|_| self.endpoint.is_none())
-        };
-        let Some(url) = self.database.url.clone().or_else(of_nodes) else {
+        let Some(url) = self.database_url() else {
             return self.http_client();
         };
 
@@ -126,8 +127,7 @@ impl Connection {
         })
     }
 
-    /// Returns a client of the endpoint.
-    pub(crate) fn http_client(&self) -> Result<Client> {
+    fn http_client(&self) -> Result<Client> {
         let endpoint = self.endpoint()?;
         let headers = HeaderMap::from_iter([(AUTHORIZATION, self.authorization()?)]);
         let mut http = reqwest::Client::builder()
@@ -266,7 +266,10 @@ impl Client {
             } => {
                 let uri = format!("{}?{}", url.path(), url.query().unwrap_or_default());
                 let response = timeout(*limit, database.send(postgres, &method, &uri)).await;
-                response.context("no response in time; a change may still take effect")??
+                response.context(match method {
+                    Method::GET => "no node has responded within --timeout",
+                    _ => "no node has responded within --timeout; the change may still take effect",
+                })??
             }
         };
 

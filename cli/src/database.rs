@@ -10,8 +10,10 @@ use greenroom::unstable::admin::Operator;
 use reqwest::{Method, Response};
 use tokio::sync::OnceCell;
 
-/// The variable of the nodes, so that the command works in their containers.
-pub(crate) const URL_VARIABLE: &str = "GREENROOM__POSTGRES__URL";
+/// Returns the URL in the variable of the nodes, so that the command works in their containers.
+pub(crate) fn url_of_nodes() -> Option<String> {
+    std::env::var("GREENROOM__POSTGRES__URL").ok()
+}
 
 /// The options that select a cluster in a database. Clones share one key.
 #[derive(Args, Clone)]

@@ -12,7 +12,7 @@ use greenroom::unstable::admin::Operator;
 use indicatif::{HumanBytes, HumanCount};
 use serde_json::json;
 
-use crate::database::Database;
+use crate::database::{Database, url_of_nodes};
 use crate::output::{Output, printable, table};
 
 const LEAVE_JOURNALS: &str = "transfer.leave_journals = true";
@@ -58,10 +58,32 @@ struct Service {
 }
 
 impl Service {
+    fn file(&self) -> Option<&Path> {
+        let default = Some(Path::new("cluster.toml")).filter(|path| path.exists());
+        self.config.as_deref().or(default)
+    }
+
+    /// Like [`builder`](Self::builder), but with only a URL, it selects the one cluster in that
+    /// database instead of the one with the default name.
+    async fn existing(&self, database: &Database) -> Result<ClusterBuilder> {
+        let builder = self.builder(database);
+        let is_unnamed = self.file().is_none() && database.cluster.is_none();
+        let url = database.url.clone().or_else(url_of_nodes);
+        let Some(url) = url.filter(|_| is_unnamed) else {
+            return Ok(builder);
+        };
+
+        let postgres = Postgres::new(&url)?;
+        if postgres.check_server_authentication().is_err() {
+            // Only the builder knows whether `node.insecure` allows that.
+            return Ok(builder);
+        }
+        Ok(builder.cluster_name(Operator::find_cluster(&postgres, None).await?))
+    }
+
     fn builder(&self, database: &Database) -> ClusterBuilder {
         let mut builder = Cluster::builder();
-        let default = Some(Path::new("cluster.toml")).filter(|path| path.exists());
-        if let Some(path) = self.config.as_deref().or(default) {
+        if let Some(path) = self.file() {
             builder = builder.file(path);
         }
 
@@ -78,8 +100,8 @@ impl Service {
 
 impl Export {
     pub(crate) async fn run(self, database: &Database, output: &Output) -> Result<()> {
+        let mut builder = self.service.existing(database).await?;
         let progress = show_progress("exporting", output);
-        let mut builder = self.service.builder(database);
         if self.leave_journals {
             builder = builder.toml(LEAVE_JOURNALS);
         }
@@ -117,12 +139,7 @@ impl RaiseClusterId {
     pub(crate) async fn run(self, database: &Database, output: &Output) -> Result<()> {
         let id = self.id;
         let spinner = output.progress("checking that no node is running".to_owned(), None);
-        let mut builder = self.service.builder(database);
-        if let Some(url) = &database.url {
-            let postgres = Postgres::new(url)?;
-            let cluster = Operator::find_cluster(&postgres, database.cluster.as_deref());
-            builder = builder.cluster_name(cluster.await?);
-        }
+        let builder = self.service.existing(database).await?;
         let database = builder.raise_cluster_id_boxed(id).await?;
         drop(spinner);
 

@@ -172,8 +172,15 @@ async fn only_a_role_that_could_start_a_node_is_an_operator() {
         .await;
 
     let (cluster, _) = start(node(&server, "admin.allow_writes = false")).await;
+    let (writable, _) = start(node(&server, "")).await;
     app.ok("status").await;
-    app.fails("tasks pause", &["read-only"]).await;
+    for _ in 0..4 {
+        app.fails("tasks pause", &["read-only"]).await;
+    }
+    writable.system().shutdown().await.unwrap();
+    app.fails("backup save file", &["pg_dump"]).await;
+    app.fails("raise-cluster-id 1", &["greenroom_shop", "is running"])
+        .await;
     cli(&server, "reader")
         .fails("status", &["cannot publish a key"])
         .await;
@@ -196,6 +203,7 @@ async fn only_a_role_that_could_start_a_node_is_an_operator() {
     app.fails("status --cluster typo", &[r#"["mail", "shop"]"#])
         .await;
     app.ok("status --cluster shop").await;
+    app.fails("raise-cluster-id 1", &["--cluster"]).await;
 
     cluster.system().shutdown().await.unwrap();
     app.fails(

@@ -16,7 +16,7 @@ use greenroom::remote::ReconnectingRef;
 use greenroom::{ActorRef, Failure, SpawnError, System};
 use greenroom_protocols::postgres::Postgres;
 use parking_lot::Mutex;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::auth::{REQUEST_TIMEOUT, audit};
 use super::routes;
@@ -34,6 +34,10 @@ const RESPONSE_TIMEOUT: Duration = REQUEST_TIMEOUT.saturating_add(Duration::from
 
 /// A node accepts a new key within two of its rounds.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long a node has to itself. One that is still checking the key when the command ends would
+/// warn about a stranger.
+const HEAD_START: Duration = Duration::from_secs(1);
 
 /// Serves operators, if this node accepts the keys in the database.
 pub(super) async fn publish(cluster: &Cluster) -> Result<(), SpawnError> {
@@ -148,16 +152,19 @@ impl Operator {
         Ok((StatusCode::from_u16(status)?, body))
     }
 
-    /// Asks all nodes at once, because the rows of crashed ones stay for a while.
+    /// Tries the nodes in turn, because the rows of crashed ones stay for a while.
     async fn find_agent(&self) -> Result<ActorRef<AgentMsg>, Failure> {
         let nodes = self.key.find_nodes().await?;
-        let resolve = async |(name, address): &(String, String)| {
+        let resolve = async |position: u32, (name, address): &(String, String)| {
+            sleep(HEAD_START * position).await;
             let agent = ReconnectingRef::<AgentMsg>::new(&self.key.node, name, AGENT);
             let resolved = timeout(CONNECT_TIMEOUT, agent.address(address).resolve()).await;
             Ok::<_, Failure>(resolved??)
         };
 
-        let attempts = nodes.iter().map(|node| resolve(node).boxed());
+        let attempts = (0..)
+            .zip(&nodes)
+            .map(|(position, node)| resolve(position, node).boxed());
         let (agent, _) = select_ok(attempts).await.map_err(|error| {
             let addresses = Vec::from_iter(nodes.iter().map(|(_, address)| address));
             Failure::message(format!(

@@ -27,6 +27,11 @@ const FILE: &str = "shared-settings";
 /// The file in which a node on etcd records where it found its cluster.
 const ETCD_FILE: &str = "etcd-cluster";
 
+/// Tells the `greenroom` command that a node on PostgreSQL alone refuses changes. Other nodes lack
+/// this line, so they never differ in it.
+#[cfg(feature = "postgres")]
+pub(super) const READ_ONLY: &str = "admin.allow_writes: false\n";
+
 /// Returns one line for each shared setting.
 pub(super) fn describe(config: &Config) -> String {
     let tls = if config.tls.is_enabled() { "on" } else { "off" };

@@ -141,8 +141,9 @@ pub(super) fn explain(config: &Config, error: &PostgresError) -> ClusterError {
 
     let remedy = format!(
         "check that the server runs, and that the role may log in and may create or use the schema \
-         {:?}",
-        schema(&config.cluster_name)
+         {:?}; `greenroom sql schema --cluster {}` prints a migration that creates it",
+        schema(&config.cluster_name),
+        config.cluster_name
     );
     ClusterError::config(key, format!("{error}; {remedy}"))
 }

@@ -23,6 +23,7 @@ use greenroom_protocols::replicated_log::external::{ClusterTables, MemberRow};
 use parking_lot::Mutex;
 
 use super::database::{SCHEMA_PREFIX, schema, within};
+use crate::backend::shared_settings::READ_ONLY;
 use crate::config::handshake_name;
 use crate::error::ClusterError;
 
@@ -131,11 +132,14 @@ impl OperatorKey {
     }
 
     /// Returns the name and the address of each node that may be running. There is at least one.
+    /// If some refuse changes, it returns only those, so that no command gets past them by chance.
     pub(crate) async fn find_nodes(&self) -> Result<Vec<(String, String)>, ClusterError> {
         let members = self.tables.members().await.map_err(failed)?;
-        let with_key = members
-            .iter()
-            .filter(|member| !member.public_key.is_empty());
+        let is_read_only = |member: &MemberRow| member.settings.contains(READ_ONLY);
+        let has_read_only = members.iter().any(is_read_only);
+        let with_key = members.iter().filter(|member| {
+            !member.public_key.is_empty() && is_read_only(member) == has_read_only
+        });
         let nodes: Vec<_> = with_key
             .map(|member| (member.id.name().to_owned(), member.address.clone()))
             .collect();

@@ -44,6 +44,11 @@ pub(in crate::backend) async fn join(
     prepared: Prepared,
 ) -> Result<Arc<Member>, ClusterError> {
     let Prepared { key, directory } = prepared;
+    let mut settings = shared_settings::describe(config);
+    if config.admin.allow_writes == Some(false) {
+        settings += shared_settings::READ_ONLY;
+    }
+
     let own = MemberRow {
         process: directory.process,
         id: MemberId {
@@ -52,7 +57,7 @@ pub(in crate::backend) async fn join(
         },
         address: local.advertised_address(),
         public_key: key.map(|key| key.public_key().to_vec()).unwrap_or_default(),
-        settings: shared_settings::describe(config),
+        settings,
         ttl: config.postgres.lease_ttl,
         version: 0,
         healths: BTreeMap::new(),
