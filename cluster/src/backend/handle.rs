@@ -319,6 +319,17 @@ impl Backend {
         self.has_logs()
     }
 
+    /// Returns whether a journal can store anything. A node with only an election opens no files,
+    /// and neither does one on etcd without a database.
+    #[cfg(feature = "crdt")]
+    pub(super) fn has_storage(&self) -> bool {
+        #[cfg(feature = "etcd")]
+        if matches!(self.providers.data, Data::None) {
+            return false;
+        }
+        self.has_logs()
+    }
+
     /// Checks that this node has a place for events and sagas, and that it is the cluster's.
     async fn check_data(&self) -> Result<(), ClusterError> {
         #[cfg(feature = "etcd")]

@@ -85,8 +85,7 @@ impl Backend {
         let journal = || self.journal(&format!("greenroom/replicator/{name}"));
         let journal = match config.values().storage {
             ValueStorage::Memory => None,
-            // A node with only an election opens no files.
-            ValueStorage::JournalIfAny => journal().ok().filter(|_| self.has_logs()),
+            ValueStorage::JournalIfAny => journal().ok().filter(|_| self.has_storage()),
             ValueStorage::Journal => Some(journal()?),
         };
         if journal.is_some() {

@@ -4,6 +4,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::cluster::Cluster;
 
+/// How often readiness is checked during a probation. Each check reads from all logs.
+const CHECKS: u32 = 5;
+
 impl Cluster {
     /// Declares that the program has started, so that this node takes its share of the shards now.
     /// Call it after the last step that can fail, such as binding the application's port.
@@ -30,7 +33,7 @@ pub(super) async fn run(cluster: Cluster) {
     let mut ready_since = None;
 
     loop {
-        sleep(health.config.interval).await;
+        sleep(health.config.probation / CHECKS).await;
         let status = health.status();
         if status.has_passed_probation || cluster.is_shutting_down() {
             return;

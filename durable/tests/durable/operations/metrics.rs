@@ -280,6 +280,7 @@ async fn alert_rules_and_docs_match_the_metrics_of_a_real_node() {
             "projection_",
             "purge_",
             "timer",
+            "voters_",
         ];
 
         let is_elsewhere = |prefix| name.starts_with(&format!("greenroom_{prefix}"));

@@ -27,7 +27,8 @@ async fn start_all(cluster: Cluster) -> Counters {
 }
 
 async fn writes_per_second<T: 'static>(sim: &SimulatedCluster<T>) -> u64 {
-    sleep(3 * SECOND).await;
+    // A new node checks its readiness until its probation ends.
+    sleep(8 * SECOND).await;
     let before = sim.network_writes();
     sleep(5 * SECOND).await;
     (sim.network_writes() - before) / 5
