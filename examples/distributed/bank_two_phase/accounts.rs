@@ -2,7 +2,6 @@
 
 use std::error::Error;
 use std::sync::Arc;
-use std::time::Duration;
 
 use greenroom::postgres::Postgres;
 use greenroom::prelude::*;
@@ -10,13 +9,26 @@ use greenroom::two_phase::{
     Participant, ParticipantKey, PostgresResource, SqlOperation, TableOperation, TableTransaction,
     TransactionalTable,
 };
+use greenroom_launcher::kill_self;
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
 use tokio_postgres::{Client, NoTls};
 
 /// An operation that adds a signed number of cents to the participant's only account.
 #[derive(Serialize, Deserialize)]
-pub struct AdjustBalance(pub i64);
+pub struct AdjustBalance {
+    pub cents: i64,
+    /// Whether the process is killed when the participant begins to prepare it.
+    pub crashes: bool,
+}
+
+impl AdjustBalance {
+    fn change(&self) -> i64 {
+        if self.crashes {
+            kill_self();
+        }
+        self.cents
+    }
+}
 
 const INSUFFICIENT_FUNDS: &str = "insufficient funds";
 
@@ -24,8 +36,7 @@ impl TableOperation for AdjustBalance {
     type Row = i64;
 
     fn execute(&self, accounts: &mut TableTransaction<'_, i64>) -> ActorResult {
-        let Self(change) = self;
-        let cents = accounts.get("shop")?.unwrap_or_default() + change;
+        let cents = accounts.get("shop")?.unwrap_or_default() + self.change();
         if cents < 0 {
             return Err(Failure::message(INSUFFICIENT_FUNDS));
         }
@@ -37,9 +48,8 @@ impl TableOperation for AdjustBalance {
 
 impl SqlOperation for AdjustBalance {
     async fn execute(&self, database: &Client) -> ActorResult {
-        let Self(change) = self;
         let sql = "UPDATE accounts SET cents = cents + $1 WHERE cents + $1 >= 0";
-        let updated_rows = database.execute(sql, &[change]).await?;
+        let updated_rows = database.execute(sql, &[&self.change()]).await?;
         if updated_rows == 0 {
             return Err(Failure::message(INSUFFICIENT_FUNDS));
         }
@@ -97,20 +107,6 @@ impl Accounts {
             client,
             participant,
         })
-    }
-
-    /// Waits until the participant has voted for a transaction whose outcome it does not know.
-    pub async fn wait_until_in_doubt(&self) -> Result<(), AskError> {
-        let in_doubt = async || match self {
-            Self::File { participant, .. } => participant.in_doubt().await,
-            Self::Postgres { participant, .. } => participant.in_doubt().await,
-        };
-
-        while in_doubt().await?.is_empty() {
-            sleep(Duration::from_millis(5)).await;
-        }
-
-        Ok(())
     }
 
     /// Waits until no transaction is in doubt, then returns the balance.

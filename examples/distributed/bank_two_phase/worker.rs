@@ -66,33 +66,21 @@ pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
         None => Accounts::open_file(&cluster, key).await,
     };
 
-    // The transaction does not begin until this future is polled.
-    let commit = async {
-        let Some(change) = job.change else {
-            return Ok(());
-        };
+    let north = open(&NORTH).await?;
+    let south = open(&SOUTH).await?;
 
+    if let Some(change) = job.change {
+        // Participants prepare in the order of their names, so `north` has voted at the crash.
+        let crashes = job.crash_point == Some(CrashPoint::BeforeDecision);
+        let adjust = |cents, crashes| AdjustBalance { cents, crashes };
         coordinator
             .begin()
-            .enlist(&NORTH, &AdjustBalance(change.north))
-            .enlist(&SOUTH, &AdjustBalance(change.south))
+            .enlist(&NORTH, &adjust(change.north, false))
+            .enlist(&SOUTH, &adjust(change.south, crashes))
             .commit()
-            .await
-    };
-
-    let north = open(&NORTH).await?;
-    if job.crash_point == Some(CrashPoint::BeforeDecision) {
-        // `south` has not started, so the coordinator keeps waiting for its vote.
-        tokio::select! {
-            biased;
-            result = commit => return Err(format!("decided too early: {result:?}").into()),
-            result = north.wait_until_in_doubt() => result?,
-        }
-        kill_self();
+            .await?;
     }
 
-    let south = open(&SOUTH).await?;
-    commit.await?;
     if job.crash_point == Some(CrashPoint::AfterDecision) {
         kill_self();
     }

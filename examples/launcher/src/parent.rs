@@ -27,11 +27,12 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs `job` in a child process. Returns what it printed, or `None` if it was killed.
 pub async fn run_job(job: &impl Serialize) -> Result<Option<String>> {
-    let output = Command::new(current_exe()?)
+    // `output` would also capture the errors that the child prints.
+    let child = Command::new(current_exe()?)
         .env(JOB_ENV, serde_json::to_string(job)?)
-        .stderr(Stdio::inherit())
-        .output()
-        .await?;
+        .stdout(Stdio::piped())
+        .spawn()?;
+    let output = child.wait_with_output().await?;
 
     // A process that was killed by a signal has no exit code.
     match output.status.code() {

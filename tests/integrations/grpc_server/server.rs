@@ -129,11 +129,11 @@ impl Handlers {
                 Ok(call.await?)
             }
             "nested-refusal" => {
-                let nested = pipeline(|nested| nested.bulkhead(one_at_a_time()));
-                let inner = || nested.call(pending::<Result<Message, Status>>);
-                Ok(nested
-                    .call(|| async { Ok::<_, Status>(inner().await?) })
-                    .await?)
+                let limit = greenroom::resilience::RateLimiterConfig::per(1, LONG);
+                let nested = pipeline(|nested| nested.rate_limit(limit));
+                let call = || nested.call(|| async { Ok::<_, Status>(message(text)) });
+                call().await?;
+                Ok(call().await?)
             }
             "forward" => {
                 let client = EchoClient::connect(format!("http://{argument}")).await;

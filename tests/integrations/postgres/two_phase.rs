@@ -27,9 +27,16 @@ use tokio_postgres::{Client, NoTls};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Adjust(String, i64);
 
+/// An operation on this account never ends.
+const STALLED: &str = "stalled";
+
 impl SqlOperation for Adjust {
     async fn execute(&self, client: &Client) -> ActorResult {
         let Self(account, cents) = self;
+        if account == STALLED {
+            return std::future::pending().await;
+        }
+
         let upsert_sql = "INSERT INTO accounts VALUES ($1, $2)
             ON CONFLICT (name) DO UPDATE SET cents = accounts.cents + excluded.cents";
 
@@ -343,10 +350,11 @@ fn restore_leaves_a_transaction_prepared_unless_another_database_has_its_outcome
         cluster.participant(key, resource).await.unwrap()
     };
 
-    // South does not run, so the cluster is lost while both transactions are prepared at north.
+    // South does not vote, so the cluster is lost while both transactions are prepared at north.
     let mut prepared = Runtime::new().unwrap().block_on(async {
         let cluster = start(0).await;
         let north = open(&cluster, &NORTH).await;
+        open(&cluster, &SOUTH).await;
         let coordinator = cluster.coordinator().await.unwrap();
 
         let mut bytes = Vec::new();
@@ -359,7 +367,7 @@ fn restore_leaves_a_transaction_prepared_unless_another_database_has_its_outcome
             let coordinator = coordinator.clone();
             tokio::spawn(async move {
                 let transfer = coordinator.begin().enlist(&NORTH, &adjust(account, 30));
-                transfer.enlist(&SOUTH, &adjust(account, 0)).commit().await
+                transfer.enlist(&SOUTH, &adjust(STALLED, 0)).commit().await
             });
         }
 
