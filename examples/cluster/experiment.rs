@@ -293,8 +293,9 @@ impl Experiment {
         }
     }
 
-    /// Returns the status of `node`, unless it has fallen silent.
+    /// Returns the status of `node`, unless it has ended or fallen silent.
     fn current_status(&self, node: usize) -> Option<&NodeStatus> {
+        self.deployment.nodes.pid(node)?;
         let is_current = self.reported_at.get(&node)?.elapsed() < MAX_REPORT_AGE;
         self.deployment.nodes.status(node).filter(|_| is_current)
     }
