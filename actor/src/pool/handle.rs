@@ -144,9 +144,9 @@ impl<M: Send + 'static> Pool<M> {
     ///
     /// # Errors
     ///
-    /// Returns a [`PoolError`] if `workers` is zero, the pool routes [by key](Routing::by_key) or
-    /// does not respond, or a new worker fails to start. In the last case the pool keeps the
-    /// workers it has.
+    /// Returns a [`PoolError`] if `workers` is zero, the pool routes [by
+    /// key](crate::Routing::by_key) or does not respond, or a new worker fails to start. In the
+    /// last case the pool keeps the workers it has.
     ///
     /// # Cancel safety
     ///
