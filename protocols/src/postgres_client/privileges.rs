@@ -39,7 +39,7 @@ fn revocations(existing: &str) -> String {
 }
 
 /// Returns one statement that creates the quoted `schema`, and runs `sql` in it as
-/// [`create_private`] does. It restores the search path, which a user's migration may still need.
+/// `create_private` does. It restores the search path, which a user's migration may still need.
 ///
 /// # Panics
 ///
