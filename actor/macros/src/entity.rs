@@ -197,6 +197,32 @@ fn reply_type(message: &Message) -> ReplyType {
     ReplyType { ty, is_fallible }
 }
 
+fn command_enum<'a>(
+    arguments: &EntityArguments,
+    actor: &Actor,
+    visibility: &Visibility,
+    command: &Ident,
+    commands: impl Iterator<Item = &'a Message>,
+) -> TokenStream {
+    let name = command.to_string();
+    let doc = format!(
+        "The commands of `{}`.",
+        name.strip_suffix("Command").unwrap_or_default()
+    );
+    let derive = &arguments.derive;
+    let variants = commands.map(variant);
+
+    quote_spanned! {actor.span()=>
+        #[doc = #doc]
+        #[derive(::greenroom::remote::serde::Serialize, ::greenroom::remote::serde::Deserialize)]
+        #[derive(#(#derive),*)]
+        #[serde(crate = "::greenroom::remote::serde")]
+        #[allow(missing_docs, reason = "the fields are the arguments of the handler")]
+        #[allow(private_interfaces, reason = "an argument may have a private type")]
+        #visibility enum #command { #(#variants,)* }
+    }
+}
+
 fn generate(
     arguments: &EntityArguments,
     actor: &Actor,
@@ -206,7 +232,6 @@ fn generate(
 ) -> TokenStream {
     let name = &arguments.name;
     let state = &arguments.state;
-    let derive = &arguments.derive;
 
     // The macro cannot see the visibility of the type, and only `pub` is valid for all of them.
     let public = parse_quote!(pub);
@@ -217,7 +242,6 @@ fn generate(
     let type_name = calls.to_string();
     let type_name = type_name.strip_suffix("Calls").unwrap_or_default();
     let command = format_ident!("{type_name}Command", span = calls.span());
-    let command_doc = format!("The commands of `{type_name}`.");
 
     let key = match &arguments.key {
         Some(key) => quote!(#key),
@@ -231,7 +255,7 @@ fn generate(
         .messages
         .iter()
         .chain(tasks.iter().map(|task| &task.message));
-    let variants = commands.clone().map(variant);
+    let command_enum = command_enum(arguments, actor, visibility, &command, commands.clone());
     let names = commands.map(|message| name_arm(message, &command));
 
     let context = Ident::new("_context", actor.span());
@@ -252,13 +276,7 @@ fn generate(
         // First, so that the error for an argument of a task precedes those of serde.
         #task_traits
 
-        #[doc = #command_doc]
-        #[derive(::greenroom::remote::serde::Serialize, ::greenroom::remote::serde::Deserialize)]
-        #[derive(#(#derive),*)]
-        #[serde(crate = "::greenroom::remote::serde")]
-        #[allow(missing_docs, reason = "the fields are the arguments of the handler")]
-        #[allow(private_interfaces, reason = "an argument may have a private type")]
-        #visibility enum #command { #(#variants,)* }
+        #command_enum
 
         #[automatically_derived]
         #[allow(deprecated, reason = "generated code also dispatches to deprecated methods")]

@@ -1,3 +1,5 @@
+//! An actor is narrowed to a protocol that it does not list.
+
 use greenroom::prelude::*;
 
 #[actor]
