@@ -56,11 +56,7 @@ fn waiters_cost_nothing_and_are_served_in_order_without_a_pause() {
         }
         let without = started_at.elapsed();
 
-        // Each run draws other delays for its messages and writes.
-        assert!(
-            with_queue <= without * 11 / 10,
-            "{with_queue:?} against {without:?}"
-        );
+        assert!(with_queue <= without, "{with_queue:?} against {without:?}");
     });
 }
 
