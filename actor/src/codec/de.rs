@@ -1,20 +1,25 @@
 //! Maps minicbor's decoder to the serde data model, without lossy or positional conversions.
 
-#[cfg(feature = "testkit")]
 use std::any::type_name;
+use std::marker::PhantomData;
 
 use minicbor::Decoder;
 use minicbor::data::{IanaTag, Type};
-use serde::de::value::{BorrowedBytesDeserializer, BorrowedStrDeserializer};
+use serde::de::value::{BorrowedBytesDeserializer, BorrowedStrDeserializer, U8Deserializer};
 use serde::de::{self, DeserializeSeed, Deserializer as _, Visitor};
 
 #[cfg(feature = "testkit")]
 use super::expectation::{Expectation, Wanted};
 use super::lost_fields::{Mark, Marks, check_unset};
 use super::raw_value::RAW;
-use super::{Error, MAX_DEPTH, SOME, U8_ARRAY};
+use super::{Error, MAX_DEPTH, SHORT_TEXT, SOME, U8_ARRAY};
 
 type Result<T = ()> = std::result::Result<T, Error>;
+
+type Fields = &'static [&'static str];
+
+/// The header of a CBOR `f32`, which four bytes follow.
+const F32: u8 = 0xfa;
 
 /// A CBOR encoding of every `u8`. Elements of a packed sequence are decoded from here, so they
 /// behave like any other integer, also inside a newtype or an `Option`.
@@ -46,6 +51,8 @@ pub(super) struct Deserializer<'de> {
     /// The number of `deserialize_any` calls so far. An increase while a map is read means that
     /// serde may have buffered the map's entries, where unknown fields are dropped unnoticed.
     untyped_reads: usize,
+    /// The name that the next field of a struct has, if they are in the order of its declaration.
+    likely_field: &'static str,
     #[cfg(feature = "testkit")]
     pub(super) expectation: Expectation,
 }
@@ -58,11 +65,13 @@ impl<'de> Deserializer<'de> {
             depth: 0,
             marks: Marks::new(),
             untyped_reads: 0,
+            likely_field: "",
             #[cfg(feature = "testkit")]
             expectation: Expectation::default(),
         }
     }
 
+    #[inline]
     pub(super) fn finish(&self) -> Result {
         match self.remaining() {
             0 => Ok(()),
@@ -70,8 +79,65 @@ impl<'de> Deserializer<'de> {
         }
     }
 
+    #[inline]
     fn remaining(&self) -> usize {
-        self.cbor.input().len().saturating_sub(self.cbor.position())
+        self.unread().len()
+    }
+
+    #[inline]
+    fn unread(&self) -> &'de [u8] {
+        let input = self.cbor.input();
+        input.get(self.cbor.position()..).unwrap_or_default()
+    }
+
+    #[inline]
+    fn consume(&mut self, len: usize) {
+        self.cbor.set_position(self.cbor.position() + len);
+    }
+
+    /// Returns the bytes of the next item if it is a text string with a header of one byte.
+    ///
+    /// The calls of the decoder are not inlined, and cost more than such a common item. It reads
+    /// all others, and reports the errors.
+    #[inline]
+    fn peek_short_text(&self) -> Option<&'de [u8]> {
+        let (header, rest) = self.unread().split_first()?;
+        let len = SHORT_TEXT
+            .contains(header)
+            .then(|| header - SHORT_TEXT.start)?;
+        rest.get(..len.into())
+    }
+
+    #[inline]
+    fn text(&mut self) -> Result<&'de str> {
+        if let Some(Ok(text)) = self.peek_short_text().map(str::from_utf8) {
+            self.consume(1 + text.len());
+            return Ok(text);
+        }
+
+        Ok(self.cbor.str()?)
+    }
+
+    /// Like [`text`](Self::text). A name that is known need not be checked for valid UTF-8.
+    #[inline]
+    fn identifier(&mut self) -> Result<&'de str> {
+        let name = self.likely_field;
+        if self.peek_short_text() == Some(name.as_bytes()) {
+            self.consume(1 + name.len());
+            return Ok(name);
+        }
+
+        self.text()
+    }
+
+    #[inline]
+    fn f32(&mut self) -> Result<f32> {
+        if let Some(&[F32, ref bytes @ ..]) = self.unread().first_chunk::<5>() {
+            self.consume(5);
+            return Ok(f32::from_be_bytes(*bytes));
+        }
+
+        Ok(self.cbor.f32()?)
     }
 
     #[cfg(feature = "testkit")]
@@ -80,6 +146,7 @@ impl<'de> Deserializer<'de> {
         self.cbor.position() == self.cbor.input().len()
     }
 
+    #[inline]
     fn enter(&mut self) -> Result {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
@@ -145,23 +212,27 @@ impl<'de> Deserializer<'de> {
             deserializer: self,
             len,
             count: 0,
+            fields: &[],
             packed,
             key: 0,
         })
     }
 
-    fn map(&mut self) -> Result<Items<'_, 'de>> {
+    #[inline]
+    fn map(&mut self, fields: Fields) -> Result<Items<'_, 'de>> {
         note!(self, wanted = Wanted::Map);
         Ok(Items {
             len: self.cbor.map()?,
             deserializer: self,
             count: 0,
+            fields,
             packed: None,
             key: 0,
         })
     }
 
     /// Returns the address of the next item, which identifies it in [`Marks`].
+    #[inline]
     fn address(&self) -> usize {
         self.cbor.input().as_ptr().addr() + self.cbor.position()
     }
@@ -172,20 +243,20 @@ impl<'de> Deserializer<'de> {
         self.marks.insert(address, mark);
     }
 
-    /// Decodes a CBOR map; for a struct, `fields` is the number of its field names. Notes skipped
-    /// or buffered content for the later check that decoding lost no field.
-    fn entries<V: Visitor<'de>>(&mut self, fields: Option<usize>, visitor: V) -> Result<V::Value> {
+    /// Decodes a CBOR map; for a struct, `fields` are its field names. Notes skipped or buffered
+    /// content for the later check that decoding lost no field.
+    fn entries<V: Visitor<'de>>(&mut self, fields: Option<Fields>, visitor: V) -> Result<V::Value> {
         let address = self.address();
         let marks_before = self.marks.len();
         let reads_before = self.untyped_reads;
 
-        let mut items = self.map()?;
+        let mut items = self.map(fields.unwrap_or_default())?;
         let value = visitor.visit_map(&mut items)?;
         items.finish()?;
 
         match fields {
             Some(fields) if self.marks.len() > marks_before => {
-                self.mark(address, Mark::Struct(fields))
+                self.mark(address, Mark::Struct(fields.len()))
             }
             None if self.untyped_reads > reads_before => self.mark(address, Mark::Buffered),
             _ => {}
@@ -201,7 +272,7 @@ impl<'de> Deserializer<'de> {
         }
 
         Ok(Variant {
-            name: self.cbor.str()?,
+            name: self.text()?,
             deserializer: self,
             has_data,
         })
@@ -209,10 +280,10 @@ impl<'de> Deserializer<'de> {
 }
 
 macro_rules! scalars {
-    ($($method:ident: $decode:ident => $visit:ident,)*) => {$(
+    ($($method:ident: $($decode:ident).+ => $visit:ident,)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
             note!(self, wanted = Wanted::Scalar(stringify!($method)));
-            visitor.$visit(self.cbor.$decode()?)
+            visitor.$visit(self.$($decode).+()?)
         }
     )*};
 }
@@ -221,23 +292,23 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
     type Error = Error;
 
     scalars! {
-        deserialize_bool: bool => visit_bool,
-        deserialize_i8: i8 => visit_i8,
-        deserialize_i16: i16 => visit_i16,
-        deserialize_i32: i32 => visit_i32,
-        deserialize_i64: i64 => visit_i64,
-        deserialize_i128: i128 => visit_i128,
-        deserialize_u8: u8 => visit_u8,
-        deserialize_u16: u16 => visit_u16,
-        deserialize_u32: u32 => visit_u32,
-        deserialize_u64: u64 => visit_u64,
-        deserialize_u128: u128 => visit_u128,
+        deserialize_bool: cbor.bool => visit_bool,
+        deserialize_i8: cbor.i8 => visit_i8,
+        deserialize_i16: cbor.i16 => visit_i16,
+        deserialize_i32: cbor.i32 => visit_i32,
+        deserialize_i64: cbor.i64 => visit_i64,
+        deserialize_i128: cbor.i128 => visit_i128,
+        deserialize_u8: cbor.u8 => visit_u8,
+        deserialize_u16: cbor.u16 => visit_u16,
+        deserialize_u32: cbor.u32 => visit_u32,
+        deserialize_u64: cbor.u64 => visit_u64,
+        deserialize_u128: cbor.u128 => visit_u128,
         deserialize_f32: f32 => visit_f32,
-        deserialize_f64: f64 => visit_f64,
-        deserialize_char: str => visit_borrowed_str,
-        deserialize_str: str => visit_borrowed_str,
-        deserialize_identifier: str => visit_borrowed_str,
-        deserialize_string: str => visit_borrowed_str,
+        deserialize_f64: cbor.f64 => visit_f64,
+        deserialize_char: text => visit_borrowed_str,
+        deserialize_str: text => visit_borrowed_str,
+        deserialize_identifier: identifier => visit_borrowed_str,
+        deserialize_string: text => visit_borrowed_str,
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -361,7 +432,7 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
             container = type_name::<V::Value>(),
             wanted = Wanted::Struct(fields)
         );
-        self.entries(Some(fields.len()), visitor)
+        self.entries(Some(fields), visitor)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -393,6 +464,8 @@ struct Items<'a, 'de> {
     len: Option<u64>,
     /// The number of elements or entries that have been started.
     count: usize,
+    /// The names of the fields, if this is a struct.
+    fields: Fields,
     /// The elements, if this is a sequence of `u8` that was packed into a byte string.
     packed: Option<&'de [u8]>,
     /// The input offset of the map key that was read last, to name the field in error messages.
@@ -401,11 +474,10 @@ struct Items<'a, 'de> {
 
 impl Items<'_, '_> {
     /// Moves to the next element or entry, and returns whether there is one.
+    #[inline]
     fn advance(&mut self) -> Result<bool> {
-        let cbor = &mut self.deserializer.cbor;
-        if self.len.is_none() && cbor.datatype()? == Type::Break {
-            cbor.set_position(cbor.position() + 1);
-            self.len = Some(self.count as u64);
+        if self.len.is_none() {
+            self.look_for_end()?;
         }
 
         let has_next = self.len != Some(self.count as u64);
@@ -413,16 +485,35 @@ impl Items<'_, '_> {
             self.count += 1;
         }
 
-        self.key = cbor.position();
+        self.key = self.deserializer.cbor.position();
         Ok(has_next)
     }
 
+    fn look_for_end(&mut self) -> Result {
+        if self.deserializer.cbor.datatype()? == Type::Break {
+            self.deserializer.consume(1);
+            self.len = Some(self.count as u64);
+        }
+        Ok(())
+    }
+
+    #[inline]
     fn finish(mut self) -> Result {
         if self.advance()? {
             return Err(Error::new(&"the type has no such element").in_element(self.count - 1));
         }
 
         Ok(())
+    }
+
+    /// Returns the number of items left, capped at the input size so that a corrupt length cannot
+    /// cause a large allocation.
+    fn remaining(&self) -> Option<usize> {
+        let available = self
+            .packed
+            .map_or_else(|| self.deserializer.remaining(), <[u8]>::len);
+        let len = usize::try_from(self.len?).ok()?;
+        Some((len - self.count).min(available))
     }
 
     #[cold]
@@ -437,36 +528,40 @@ impl Items<'_, '_> {
 impl<'de> de::SeqAccess<'de> for Items<'_, 'de> {
     type Error = Error;
 
+    #[inline]
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>> {
         if !self.advance()? {
             return Ok(None);
         }
 
-        let mut unpacked;
         let index = self.count - 1;
-        let source = match self.packed {
-            Some(bytes) => {
-                unpacked = Deserializer::new(&UNPACKED[usize::from(bytes[index])]);
-                &mut unpacked
-            }
-            None => &mut *self.deserializer,
+        let value = match self.packed {
+            Some(bytes) => unpack(seed, bytes[index]),
+            None => self.deserializer.nested(seed),
         };
 
-        match source.nested(seed) {
+        match value {
             Ok(value) => Ok(Some(value)),
             Err(error) => Err(error.in_element(index)),
         }
     }
 
-    /// Returns the number of elements left, capped at the input size so that a corrupt length
-    /// cannot cause a large allocation.
     fn size_hint(&self) -> Option<usize> {
-        let available = self
-            .packed
-            .map_or_else(|| self.deserializer.remaining(), <[u8]>::len);
-        let len = usize::try_from(self.len?).ok()?;
-        Some((len - self.count).min(available))
+        self.remaining()
     }
+}
+
+/// Decodes an element of a packed sequence.
+#[inline]
+fn unpack<'de, T: DeserializeSeed<'de>>(seed: T, byte: u8) -> Result<T::Value> {
+    // The size is constant, so that other types are not compiled for a second deserializer.
+    if const { size_of::<T::Value>() == 1 } {
+        if type_name::<T>() == type_name::<PhantomData<u8>>() {
+            return seed.deserialize(U8Deserializer::new(byte));
+        }
+    }
+
+    Deserializer::new(&UNPACKED[usize::from(byte)]).nested(seed)
 }
 
 impl<'de> de::MapAccess<'de> for Items<'_, 'de> {
@@ -477,6 +572,9 @@ impl<'de> de::MapAccess<'de> for Items<'_, 'de> {
             return Ok(None);
         }
 
+        if let Some(name) = self.fields.get(self.count - 1) {
+            self.deserializer.likely_field = name;
+        }
         Ok(Some(self.deserializer.nested(seed)?))
     }
 
@@ -484,6 +582,10 @@ impl<'de> de::MapAccess<'de> for Items<'_, 'de> {
         self.deserializer
             .nested(seed)
             .map_err(|error| self.locate(error))
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        self.remaining()
     }
 }
 
@@ -549,7 +651,7 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
     ) -> Result<V::Value> {
         note!(self.deserializer, wanted = Wanted::Struct(fields));
 
-        let fields = Some(fields.len());
+        let fields = Some(fields);
         let value = if self.has_data {
             self.deserializer.entries(fields, visitor)
         } else {

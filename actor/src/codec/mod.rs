@@ -20,6 +20,7 @@ mod repeat;
 mod ser;
 
 use std::any::type_name;
+use std::ops::Range;
 
 use minicbor::data::Tag;
 use serde::Serialize;
@@ -49,6 +50,9 @@ const SOME: Tag = Tag::new(55_799);
 
 /// The CBOR tag of a sequence of `u8` that is packed into a byte string (RFC 8746).
 const U8_ARRAY: Tag = Tag::new(64);
+
+/// The headers of the CBOR text strings of 0 to 23 bytes.
+const SHORT_TEXT: Range<u8> = 0x60..0x78;
 
 /// The CBOR tag that marks a set, whose element order is arbitrary, when a decoded value is
 /// re-encoded to check that it lost no field. It is never stored.

@@ -7,7 +7,7 @@ use minicbor::{Decoder, Encoder};
 use serde::ser::{self, Serialize};
 
 use super::raw_value::RAW;
-use super::{Error, MAX_DEPTH, OPAQUE, SET, SOME, U8_ARRAY};
+use super::{Error, MAX_DEPTH, OPAQUE, SET, SHORT_TEXT, SOME, U8_ARRAY};
 
 type Result<T = ()> = std::result::Result<T, Error>;
 
@@ -22,6 +22,8 @@ pub(super) enum Mode {
     /// For re-encoding a decoded value to check that it lost no field: writes `undefined` in place
     /// of [`OPAQUE`] values, such as actor references, and marks sets with a CBOR tag.
     Inspect,
+    /// For the elements of a sequence of `u8`, whose byte string has been started.
+    Packed,
 }
 
 /// Unlike minicbor's writer for `Vec`, it is inlined, so that a header byte needs no `memcpy` call.
@@ -69,11 +71,19 @@ impl<'o> Serializer<'o> {
         result
     }
 
+    /// Writes the header of a sequence of `len` bytes, and returns the mode that continues after it.
+    fn begin_packed(&mut self, len: usize) -> Result<Mode> {
+        self.cbor.tag(U8_ARRAY)?.bytes_len(len as u64)?;
+        self.cbor.writer_mut().0.reserve(len);
+        Ok(std::mem::replace(&mut self.mode, Mode::Packed))
+    }
+
     fn begin_variant(&mut self, variant: &str) -> Result {
         self.cbor.map(1)?.str(variant)?;
         Ok(())
     }
 
+    #[inline]
     fn begin(&mut self, kind: Kind, len: Option<usize>) -> Result<Compound<'_, 'o>> {
         let start = self.position();
         match (kind, len) {
@@ -123,6 +133,7 @@ impl<'o> Serializer<'o> {
 
 macro_rules! scalars {
     ($($method:ident($type:ty) => $encode:ident,)*) => {$(
+        #[inline]
         fn $method(self, value: $type) -> Result {
             self.cbor.$encode(value)?;
             Ok(())
@@ -150,18 +161,34 @@ impl<'s, 'o> ser::Serializer for &'s mut Serializer<'o> {
         serialize_i32(i32) => i32,
         serialize_i64(i64) => i64,
         serialize_i128(i128) => i128,
-        serialize_u8(u8) => u8,
         serialize_u16(u16) => u16,
         serialize_u32(u32) => u32,
         serialize_u64(u64) => u64,
         serialize_u128(u128) => u128,
         serialize_f32(f32) => f32,
-        serialize_str(&str) => str,
+        serialize_f64(f64) => f64,
         serialize_bytes(&[u8]) => bytes,
     }
 
-    fn serialize_f64(self, value: f64) -> Result {
-        self.cbor.f64(value)?;
+    #[inline]
+    fn serialize_u8(self, value: u8) -> Result {
+        match self.mode {
+            Mode::Packed => self.cbor.writer_mut().0.push(value),
+            _ => _ = self.cbor.u8(value)?,
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn serialize_str(self, value: &str) -> Result {
+        // Most strings are names, whose header is one byte. The encoder's call would cost more.
+        if value.len() < SHORT_TEXT.len() {
+            let output = &mut *self.cbor.writer_mut().0;
+            output.push(SHORT_TEXT.start + value.len() as u8);
+            output.extend_from_slice(value.as_bytes());
+        } else {
+            self.cbor.str(value)?;
+        }
         Ok(())
     }
 
@@ -235,8 +262,26 @@ impl<'s, 'o> ser::Serializer for &'s mut Serializer<'o> {
         let kind = if is_set { Kind::Set } else { Kind::Sequence };
         let items = items.into_iter();
         let (min, max) = items.size_hint();
-        let mut sequence = self.begin(kind, max.filter(|max| *max == min))?;
+        let len = max.filter(|max| *max == min);
 
+        // This only saves the two passes of `pack_bytes`, whose output is the same.
+        let has_bytes = type_name::<I::Item>() == type_name::<&u8>();
+        if has_bytes
+            && !is_set
+            && self.depth < MAX_DEPTH
+            && let Some(len @ MIN_PACKED..) = len
+        {
+            let outer = self.begin_packed(len)?;
+            let start = self.position();
+            for byte in items {
+                byte.serialize(&mut *self)?;
+            }
+
+            self.mode = outer;
+            return check_len(len, self.position() - start);
+        }
+
+        let mut sequence = self.begin(kind, len)?;
         for item in items {
             sequence.element(&item)?;
         }
@@ -294,6 +339,17 @@ fn is_unordered(type_name: &str) -> bool {
             .any(|name| outer.ends_with(name))
 }
 
+#[inline]
+fn check_len(announced: usize, written: usize) -> Result {
+    if announced != written {
+        return Err(Error::new(&format_args!(
+            "`Serialize` announced {announced} items but wrote {written}"
+        )));
+    }
+
+    Ok(())
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Sequence,
@@ -329,21 +385,22 @@ impl Compound<'_, '_> {
             .map_err(|error| error.in_field(name))
     }
 
+    #[inline]
     fn finish(mut self) -> Result {
         let is_canonical = matches!(self.serializer.mode, Mode::Canonical);
         if is_canonical && self.kind != Kind::Sequence {
             self.sort()?;
         }
 
-        match self.len {
-            None => Ok(self.serializer.cbor.end()?.ok()?),
-            Some(len) if len != self.count => Err(Error::new(&format_args!(
-                "`Serialize` announced {len} items but wrote {}",
-                self.count
-            ))),
-            Some(MIN_PACKED..) if self.kind != Kind::Map => self.pack_bytes(),
-            Some(_) => Ok(()),
+        let Some(len) = self.len else {
+            return Ok(self.serializer.cbor.end()?.ok()?);
+        };
+
+        check_len(len, self.count)?;
+        if len >= MIN_PACKED && self.kind != Kind::Map {
+            self.pack_bytes()?;
         }
+        Ok(())
     }
 
     fn sort(&mut self) -> Result {

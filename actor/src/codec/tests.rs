@@ -278,3 +278,30 @@ fn only_a_field_that_was_an_f32_is_rounded_in_a_comparison() {
         assert_eq!(is_repeat(&stored, &new, &decode), Ok(expected));
     }
 }
+
+#[test]
+fn bytes_and_names_have_one_encoding_at_every_length() {
+    for len in (0..40).chain([255, 256, 70_000]) {
+        let bytes: Vec<u8> = (0..len).map(|index| (index * 37) as u8).collect();
+        let wrapped: Vec<_> = bytes.iter().copied().map(Byte).collect();
+
+        // Only the first takes the shortcut for `u8`, and a number after it must not.
+        let record = encode(1, &(bytes.clone(), 200_u8)).unwrap();
+        assert_eq!(record, encode_unverified(1, &(&wrapped, 200)).unwrap());
+        assert_eq!(canonical(&bytes), canonical(&wrapped));
+        assert_eq!(convert::<Vec<Byte>>(&bytes).unwrap(), wrapped);
+        assert_eq!(convert::<Vec<u8>>(&wrapped).unwrap(), bytes);
+
+        let text = "x".repeat(len);
+        let mut expected = minicbor::Encoder::new(Vec::new());
+        expected.str(&text).unwrap();
+        assert_eq!(canonical(&text).unwrap(), expected.into_writer());
+        assert_eq!(convert::<String>(&text).unwrap(), text);
+    }
+}
+
+#[test]
+fn fields_can_have_any_order() {
+    let sorted = BTreeMap::from([("id", 1), ("region", 2)]);
+    assert_eq!(convert(&sorted), Ok(Account { region: 2, id: 1 }));
+}
