@@ -51,6 +51,8 @@ pub use behavior::{
 };
 pub use config_error::ConfigError;
 pub use dead_letters::{DeadLetter, DeadLetterCounts, DeadLetterReason, DeadLetters};
+#[doc(hidden)]
+pub use discovery::ListingReader;
 pub use discovery::{
     Group, GroupError, GroupEvent, Listing, LookupError, PublishReport, Receptionist, ServiceKey,
     SlowSubscriber, Topic, TopicError,

@@ -96,6 +96,10 @@ impl<T: Clone> Receiver<T> {
         state.value.clone()
     }
 
+    pub(crate) fn has_changed(&self) -> bool {
+        self.shared.state.lock().version != self.seen_version
+    }
+
     /// Waits for a value that this receiver has not seen. Cancel safe.
     pub(crate) async fn changed(&mut self) -> Result<(), Closed> {
         let seen_version = self.seen_version;

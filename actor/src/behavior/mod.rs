@@ -8,6 +8,7 @@ mod after_queued;
 mod blocking_actor;
 mod context;
 mod idle_timeout;
+mod merged_streams;
 mod schedule;
 mod stash;
 #[cfg(feature = "remote")]

@@ -4,6 +4,9 @@
 //!
 //! A restart cancels an interval, but the schedule remembers when it was due. If the next instance
 //! began a full period, an actor that fails more often than that would never get a tick.
+//!
+//! Many actors postpone a timer with each message. That leaves its entry in the order of due times
+//! where it was, until the earlier time has come.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,10 +43,24 @@ pub(super) enum TimerKey {
 struct Timer {
     due: Instant,
     seq: u64,
+    /// The time and the sequence number of its entry in `by_due_time`, which are never later than
+    /// the two above.
+    listed_as: (Instant, u64),
     /// The repeat interval, or `None` for a timer that fires once.
     period: Option<Duration>,
     /// The timer's index in `Timers::slots`.
     slot: usize,
+}
+
+type ByDueTime = BTreeSet<(Instant, u64, TimerKey)>;
+
+impl Timer {
+    /// Moves its entry to its current due time.
+    fn list_again(&mut self, key: TimerKey, by_due_time: &mut ByDueTime) {
+        let (due, seq) = std::mem::replace(&mut self.listed_as, (self.due, self.seq));
+        by_due_time.remove(&(due, seq, key.clone()));
+        by_due_time.insert((self.due, self.seq, key));
+    }
 }
 
 /// The next tick of an interval that a restart has canceled.
@@ -66,7 +83,7 @@ pub(super) struct Schedule {
     free_slots: Vec<usize>,
     timers: BTreeMap<TimerKey, Timer>,
     /// The timers, ordered by due time and then by the order in which they were set.
-    by_due_time: BTreeSet<(Instant, u64, TimerKey)>,
+    by_due_time: ByDueTime,
     last_seq: u64,
     /// The number of timers that fire once.
     one_shots: usize,
@@ -130,10 +147,18 @@ impl Schedule {
             due = due.min(resumed);
         }
 
-        self.remove(&key);
-
         self.last_seq += 1;
         let seq = self.last_seq;
+        if let Some(timer) = self.timers.get_mut(&key) {
+            let is_postponed = timer.period == period && timer.listed_as.0 <= due;
+            if is_postponed {
+                timer.due = due;
+                timer.seq = seq;
+                return timer.slot;
+            }
+        }
+
+        self.remove(&key);
         self.by_due_time.insert((due, seq, key.clone()));
 
         // If no slot is vacant, there are as many slots as timers, so this is the next new index.
@@ -141,6 +166,7 @@ impl Schedule {
         let timer = Timer {
             due,
             seq,
+            listed_as: (due, seq),
             period,
             slot,
         };
@@ -180,8 +206,8 @@ impl Schedule {
         self.phases.remove(key);
 
         let timer = self.timers.remove(key)?;
-        self.by_due_time
-            .remove(&(timer.due, timer.seq, key.clone()));
+        let (due, seq) = timer.listed_as;
+        self.by_due_time.remove(&(due, seq, key.clone()));
         self.free_slots.push(timer.slot);
         self.one_shots -= usize::from(timer.period.is_none());
         Some(timer.slot)
@@ -206,30 +232,36 @@ impl Schedule {
     /// reschedules that timer if it repeats or removes it otherwise.
     pub(super) fn pop_due(&mut self) -> Option<usize> {
         let (due_by, last_seq) = self.firing?;
-        let first = self
-            .by_due_time
-            .iter()
-            .take_while(|(due, _, _)| *due <= due_by)
-            .find(|(_, seq, _)| *seq <= last_seq)
-            .cloned();
-        let Some((due, seq, key)) = first else {
-            self.firing = None;
-            return None;
-        };
+        loop {
+            let first = self
+                .by_due_time
+                .iter()
+                .take_while(|(due, _, _)| *due <= due_by)
+                .find(|(_, seq, _)| *seq <= last_seq)
+                .cloned();
+            let Some((due, seq, key)) = first else {
+                self.firing = None;
+                return None;
+            };
 
-        let timer = self.timers.get_mut(&key)?;
-        let Some(period) = timer.period else {
-            return self.remove(&key);
-        };
+            let timer = self.timers.get_mut(&key)?;
+            let is_postponed = timer.seq != seq;
+            if is_postponed {
+                timer.list_again(key, &mut self.by_due_time);
+                continue;
+            }
 
-        // Periods that were missed while the actor was busy collapse into one tick.
-        let now = Instant::now();
-        let overshoot = now.duration_since(due).as_nanos() % period.as_nanos().max(1);
-        timer.due = saturating_instant_add(now, period - Duration::from_nanos_u128(overshoot));
-        self.by_due_time.remove(&(due, seq, key.clone()));
-        self.by_due_time.insert((timer.due, seq, key));
+            let Some(period) = timer.period else {
+                return self.remove(&key);
+            };
 
-        Some(timer.slot)
+            // Periods that were missed while the actor was busy collapse into one tick.
+            let now = Instant::now();
+            let overshoot = now.duration_since(due).as_nanos() % period.as_nanos().max(1);
+            timer.due = saturating_instant_add(now, period - Duration::from_nanos_u128(overshoot));
+            timer.list_again(key, &mut self.by_due_time);
+            return Some(timer.slot);
+        }
     }
 
     pub(super) fn start_firing(&mut self, due_by: Instant, driver: &TimerDriver) {

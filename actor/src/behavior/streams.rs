@@ -9,18 +9,20 @@
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::task::{self, Poll};
+use std::task::{self, Poll, ready};
 
-use futures::stream::{self, AbortHandle, BoxStream, SelectAll, abortable};
+use futures::stream::{AbortHandle, Abortable, BoxStream, abortable};
 use futures::{Stream, StreamExt};
 
 use super::actor::Actor;
 use super::context::Context;
+use super::merged_streams::{Merge, MergedStreams, Source};
 use super::tasks::{InstanceTag, TooManyTasks, log_failure};
 use crate::failure::{Failure, catch_panic, suppress_panic};
+use crate::id::ActorPath;
 use crate::mailbox::{Attachment, Envelope};
 use crate::refs::current_actor;
-use crate::tree::flag;
+use crate::tree::{BackgroundWork, flag};
 
 /// The most items that go before a message of `after_queued`. It equals a batch of the mailbox.
 const MAX_ITEMS_PER_FLUSH: u32 = 256;
@@ -39,7 +41,6 @@ pub enum StreamEvent<T> {
 
 /// The attached streams of one instance, at least one of which has not ended.
 pub(crate) struct Streams<M> {
-    /// A trait object, so that only actors with streams compile the code that merges them.
     merged: Box<dyn Merge<M>>,
     /// Keeps an item that the actor stashes from reaching a later instance.
     tag: Arc<dyn Attachment>,
@@ -47,25 +48,58 @@ pub(crate) struct Streams<M> {
     items_in_a_row: u32,
 }
 
-trait Merge<M>: Stream<Item = M> + Send + Unpin {
-    fn add(&mut self, stream: BoxStream<'static, M>);
-
-    fn count(&self) -> usize;
+/// One stream, with the function that converts its events.
+struct Attached<T, F> {
+    /// `None` once it has ended.
+    items: Option<Abortable<BoxStream<'static, std::thread::Result<T>>>>,
+    event: Option<StreamEvent<T>>,
+    map: F,
+    actor: ActorPath,
+    _work: Option<BackgroundWork>,
 }
 
-impl<M> Merge<M> for SelectAll<BoxStream<'static, M>> {
-    fn add(&mut self, stream: BoxStream<'static, M>) {
-        self.push(stream);
+impl<M, T: Send, F: FnMut(StreamEvent<T>) -> M + Send> Source<M> for Attached<T, F> {
+    fn poll_item(&mut self, cx: &mut task::Context<'_>) -> Poll<bool> {
+        let Some(items) = &mut self.items else {
+            return Poll::Ready(false);
+        };
+
+        let event = match ready!(items.poll_next_unpin(cx)) {
+            Some(Ok(item)) => StreamEvent::Item(item),
+            Some(Err(payload)) => StreamEvent::Failed(Failure::from_panic(payload)),
+            None if items.is_aborted() => return Poll::Ready(false),
+            None => StreamEvent::Finished,
+        };
+        if !matches!(event, StreamEvent::Item(_)) {
+            self.items = None;
+        }
+
+        self.event = Some(event);
+        Poll::Ready(true)
     }
 
-    fn count(&self) -> usize {
-        self.len()
+    fn write_message(&mut self, next: &mut Option<Envelope<M>>, tag: &Arc<dyn Attachment>) {
+        let event = self.event.take().expect("the stream has an item");
+        let write = || {
+            let message = (self.map)(event);
+            let attachment = Some(Arc::clone(tag));
+            *next = Some(Envelope {
+                message,
+                attachment,
+            });
+        };
+
+        if let Err(failure) = catch_panic(write) {
+            let text = "`attach_stream` map function panicked; dropping the stream";
+            log_failure(&self.actor, &failure, text);
+            self.items = None;
+        }
     }
 }
 
 impl<M> Streams<M> {
     pub(super) fn len(&self) -> usize {
-        Merge::count(&*self.merged)
+        self.merged.len()
     }
 }
 
@@ -103,7 +137,7 @@ impl<A: Actor> Context<A> {
     pub fn attach_stream<S>(
         &mut self,
         stream: S,
-        mut map: impl FnMut(StreamEvent<S::Item>) -> A::Msg + Send + 'static,
+        map: impl FnMut(StreamEvent<S::Item>) -> A::Msg + Send + 'static,
     ) -> Result<AbortHandle, TooManyTasks>
     where
         S: Stream + Send + 'static,
@@ -111,75 +145,63 @@ impl<A: Actor> Context<A> {
     {
         self.check_task_limit()?;
 
-        let path = self.path();
-        let work = self.cell.header.start_background_work();
-        let mut items = Some(AssertUnwindSafe(stream).catch_unwind().boxed());
-        let messages = stream::poll_fn(move |cx| {
-            let _held_until_the_stream_is_dropped = &work;
-            let Some(open) = &mut items else {
-                return Poll::Ready(None);
-            };
+        let (items, handle) = abortable(AssertUnwindSafe(stream).catch_unwind().boxed());
+        let attached = Attached {
+            items: Some(items),
+            event: None,
+            map,
+            actor: self.path(),
+            _work: self.cell.header.start_background_work(),
+        };
 
-            let event = match std::task::ready!(open.poll_next_unpin(cx)) {
-                Some(Ok(item)) => StreamEvent::Item(item),
-                Some(Err(payload)) => StreamEvent::Failed(Failure::from_panic(payload)),
-                None => StreamEvent::Finished,
-            };
-            if !matches!(event, StreamEvent::Item(_)) {
-                items = None;
-            }
-
-            let message = catch_panic(|| map(event)).inspect_err(|failure| {
-                let text = "`attach_stream` map function panicked; dropping the stream";
-                log_failure(&path, failure, text);
-            });
-            Poll::Ready(message.ok())
-        });
-
-        let (messages, handle) = abortable(messages);
         let instance = self.instance;
         let streams = self.extras_mut().streams.get_or_insert_with(|| Streams {
-            merged: Box::new(SelectAll::<BoxStream<'static, A::Msg>>::new()),
+            merged: Box::new(MergedStreams::default()),
             tag: Arc::new(InstanceTag(instance)),
             items_in_a_row: 0,
         });
-        streams.merged.add(messages.boxed());
+        streams.merged.add(Box::new(attached));
 
         Ok(handle)
     }
 
-    /// Returns the next item of a stream, if one is ready and it is not the mailbox's turn.
-    pub(crate) fn next_item(&mut self, cx: &mut task::Context<'_>) -> Option<Envelope<A::Msg>> {
+    /// Writes the next item of a stream to `next`, if one is ready and it is not the mailbox's turn.
+    pub(crate) fn read_item(
+        &mut self,
+        next: &mut Option<Envelope<A::Msg>>,
+        cx: &mut task::Context<'_>,
+    ) {
         if self.cell.header.has_flag(flag::STOP) {
             self.drop_streams();
         }
 
         let is_mailbox_next = self.is_mailbox_next();
-        let slot = &mut self.extras.as_mut()?.streams;
-        let streams = slot.as_mut()?;
+        let Some(extras) = &mut self.extras else {
+            return;
+        };
+        let Some(streams) = &mut extras.streams else {
+            return;
+        };
 
         if is_mailbox_next {
             streams.items_in_a_row = 0;
-            return None;
+            return;
         }
 
         // The actor can handle messages while a stream waits, so the stream's asks are not its own.
-        match current_actor::enter(&mut None, || streams.merged.poll_next_unpin(cx)) {
-            Poll::Ready(Some(message)) => {
-                streams.items_in_a_row = streams.items_in_a_row.saturating_add(1);
-                Some(Envelope {
-                    message,
-                    attachment: Some(Arc::clone(&streams.tag)),
-                })
+        let polled = current_actor::enter(&mut None, || {
+            while next.is_none()
+                && let Some(source) = ready!(streams.merged.poll_next(cx))
+            {
+                source.write_message(next, &streams.tag);
             }
-            Poll::Ready(None) => {
-                *slot = None;
-                None
-            }
-            Poll::Pending => {
-                streams.items_in_a_row = 0;
-                None
-            }
+            Poll::Ready(())
+        });
+
+        match polled {
+            Poll::Pending => streams.items_in_a_row = 0,
+            Poll::Ready(()) if next.is_none() => extras.streams = None,
+            Poll::Ready(()) => streams.items_in_a_row = streams.items_in_a_row.saturating_add(1),
         }
     }
 
@@ -194,9 +216,10 @@ impl<A: Actor> Context<A> {
             .map_or(0, |streams| streams.items_in_a_row)
         {
             0 => false,
-            _ if self.mailbox_len() > 0 => true,
+            _ if self.batch.len() > 0 => true,
             // A flush waits for the items that are ready, as it does for queued messages.
-            ..MAX_ITEMS_PER_FLUSH if extras.after_queued.is_any_queued() => false,
+            ..MAX_ITEMS_PER_FLUSH if extras.after_queued.is_any_queued() => self.mailbox_len() > 0,
+            _ if self.cell.mailbox.job_source().is_some() && self.mailbox_len() > 0 => true,
             _ => !self.cell.mailbox.is_empty(),
         }
     }

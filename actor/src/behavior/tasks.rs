@@ -7,8 +7,9 @@
 //! stream. Otherwise the actor would wait for the result forever.
 
 use std::any::type_name;
-use std::future::{Future, poll_fn};
+use std::future::Future;
 use std::panic::AssertUnwindSafe;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{self, Poll, ready};
@@ -16,6 +17,7 @@ use std::task::{self, Poll, ready};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom_resilience::logging;
+use pin_project::pin_project;
 use thiserror::Error;
 use tokio::task::{AbortHandle, JoinSet};
 use tracing::Instrument;
@@ -30,8 +32,8 @@ use crate::lost_work::Loss;
 use crate::mailbox::{Attachment, Envelope, RefusalReason, StartDecision};
 use crate::poll_gate::gated;
 use crate::refs::{AnyActor, Ask, AskError, Deliver, Permit, Undelivered, current_actor};
+use crate::tree::CellHeader;
 use crate::tree::message_spans::task_span;
-use crate::tree::{AnyCell, CellHeader};
 
 /// The error returned when an instance has reached its limit of running tasks and attached streams.
 /// Retry after some of them have finished, or raise [`max_tasks`](crate::Spawn::max_tasks).
@@ -55,16 +57,17 @@ pub(crate) struct Tasks {
     /// The tasks that a graceful stop waits for.
     awaited: JoinSet<()>,
     others: JoinSet<()>,
+    /// The attachment of their results.
+    tag: Option<Arc<dyn Attachment>>,
 }
 
 impl Tasks {
     fn spawn(
         &mut self,
-        cell: &Arc<dyn AnyCell>,
+        header: &CellHeader,
         mut task: BoxFuture<'static, ()>,
         at_stop: AtStop,
     ) -> AbortHandle {
-        let header = cell.header();
         if header.traced {
             task = task.instrument(task_span(header)).boxed();
         }
@@ -78,14 +81,10 @@ impl Tasks {
         }
 
         let spawner = &header.environment.spawner;
-        if at_stop == AtStop::Cancel {
-            return spawner.spawn_in(&mut self.others, task);
+        match at_stop {
+            AtStop::Await => spawner.spawn_in(&mut self.awaited, task),
+            AtStop::Cancel => spawner.spawn_in(&mut self.others, task),
         }
-
-        // A stopping actor accepts the messages of such a task as its own.
-        let mut owner: Option<Arc<dyn AnyActor>> = Some(Arc::clone(cell) as _);
-        let task = poll_fn(move |cx| current_actor::enter_task(&mut owner, || task.poll_unpin(cx)));
-        spawner.spawn_in(&mut self.awaited, task.boxed())
     }
 
     /// Returns an error unless one more task or stream fits beside these and `streams`.
@@ -272,27 +271,33 @@ impl<A: Actor> Context<A> {
 
     /// Returns a task that awaits `future`, and delivers its result to this instance.
     fn pipe<T: Send + 'static>(
-        &self,
+        &mut self,
         future: impl Future<Output = T> + Send + 'static,
         map: impl FnOnce(Result<T, Failure>) -> A::Msg + Send + 'static,
         at_stop: AtStop,
     ) -> BoxFuture<'static, ()> {
         let myself = self.myself();
+        let owner = (at_stop == AtStop::Await).then(|| myself.to_any_actor());
+
         let instance = self.instance;
-        Box::pin(async move {
+        let tag = &mut self.extras_mut().tasks.tag;
+        let tag = Arc::clone(tag.get_or_insert_with(|| Arc::new(InstanceTag(instance))));
+
+        let task = async move {
             let result = AssertUnwindSafe(future)
                 .catch_unwind()
                 .await
                 .map_err(Failure::from_panic);
 
             match crate::failure::catch_panic(|| map(result)) {
-                Ok(message) => deliver_result(&**myself.inner(), message, instance, at_stop).await,
+                Ok(message) => deliver_result(&**myself.inner(), message, tag, at_stop).await,
                 Err(failure) => {
                     let text = "`pipe_to_self` map function panicked";
                     log_failure(&myself.path(), &failure, text);
                 }
             }
-        })
+        };
+        Box::pin(OwnedTask { owner, task })
     }
 
     fn start_task(
@@ -305,8 +310,8 @@ impl<A: Actor> Context<A> {
     }
 
     fn spawn_within_limit(&mut self, task: BoxFuture<'static, ()>, at_stop: AtStop) -> AbortHandle {
-        let cell = self.cell.to_any_cell();
-        self.extras_mut().tasks.spawn(&cell, task, at_stop)
+        let tasks = &mut self.extras.get_or_insert_default().tasks;
+        tasks.spawn(&self.cell.header, task, at_stop)
     }
 
     pub(super) fn check_task_limit(&mut self) -> Result<(), TooManyTasks> {
@@ -316,12 +321,29 @@ impl<A: Actor> Context<A> {
     }
 }
 
-/// Waits for mailbox capacity, then queues a task result that only instance number `instance` may
+/// A task whose messages a stopping `owner` accepts as its own.
+#[pin_project]
+struct OwnedTask<F> {
+    owner: Option<Arc<dyn AnyActor>>,
+    #[pin]
+    task: F,
+}
+
+impl<F: Future<Output = ()>> Future for OwnedTask<F> {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<()> {
+        let this = self.project();
+        current_actor::enter_task(this.owner, || this.task.poll(cx))
+    }
+}
+
+/// Waits for mailbox capacity, then queues a task result that only the instance of `tag` may
 /// handle. Records a dead letter if the actor stops first.
 async fn deliver_result<M: Send + 'static>(
     port: &dyn Deliver<M>,
     message: M,
-    instance: u32,
+    tag: Arc<dyn Attachment>,
     at_stop: AtStop,
 ) {
     let mut permit = Permit::new(port);
@@ -338,7 +360,7 @@ async fn deliver_result<M: Send + 'static>(
 
     let envelope = Envelope {
         message,
-        attachment: Some(Arc::new(InstanceTag(instance)) as _),
+        attachment: Some(tag),
     };
 
     let Err(Undelivered::Refused(refused)) = permit.push(envelope) else {

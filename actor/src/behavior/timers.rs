@@ -261,6 +261,11 @@ impl<A: Actor> Context<A> {
         }
     }
 
+    pub(crate) fn is_firing_timers(&self) -> bool {
+        let extras = self.extras.as_ref();
+        extras.is_some_and(|extras| extras.timers.schedule.is_firing())
+    }
+
     /// Returns the message of the next due timer.
     ///
     /// Only the timers of the round that `fire_timers` began count. After the last of them, this

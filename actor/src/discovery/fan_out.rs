@@ -115,7 +115,15 @@ pub(super) struct Recipient<M> {
     /// The identity in the roster, or `None` for a peer.
     pub(super) identity: Option<Identity>,
     pub(super) destination: Destination<M>,
-    pub(super) on_slow: SlowSubscriber,
+}
+
+impl<M> Clone for Recipient<M> {
+    fn clone(&self) -> Self {
+        Self {
+            destination: self.destination.clone(),
+            ..*self
+        }
+    }
 }
 
 /// The progress of sending one message to its recipients.
@@ -129,48 +137,55 @@ pub(super) struct FanOut<'a, M> {
 }
 
 impl<'a, M: Send + 'static> FanOut<'a, M> {
-    /// Sends a result of `make_message` to each of the `recipients` that has capacity.
-    pub(super) fn start(
-        publisher: &'a Weak<Environment>,
-        recipients: Vec<Recipient<M>>,
-        mut make_message: impl FnMut() -> M,
-    ) -> Self {
-        let mut fan_out = Self {
+    pub(super) fn new(publisher: &'a Weak<Environment>) -> Self {
+        Self {
             publisher,
             waiting: Vec::new(),
             report: PublishReport::default(),
             removed: Vec::new(),
-        };
-
-        for recipient in recipients {
-            fan_out.offer(recipient, make_message());
         }
-
-        fan_out
     }
 
-    fn offer(&mut self, recipient: Recipient<M>, message: M) {
-        match (recipient.destination.try_send(message), recipient.on_slow) {
-            (Ok(()), _) => self.report.delivered += 1,
-            (Err(TrySendError::Stopped(_)), _) => self.remove(recipient),
-            (Err(TrySendError::Full(message)), SlowSubscriber::Wait) => {
+    /// Sends `message` if `recipient` has capacity, and otherwise applies `on_slow`.
+    #[inline]
+    pub(super) fn offer(&mut self, recipient: &Recipient<M>, on_slow: SlowSubscriber, message: M) {
+        match recipient.destination.try_send(message) {
+            Ok(()) => self.report.delivered += 1,
+            Err(error) => self.on_refused(recipient.clone(), on_slow, error),
+        }
+    }
+
+    #[cold]
+    fn on_refused(
+        &mut self,
+        recipient: Recipient<M>,
+        on_slow: SlowSubscriber,
+        error: TrySendError<M>,
+    ) {
+        match (error, on_slow) {
+            (TrySendError::Stopped(_), _) => self.remove(recipient),
+            (TrySendError::Full(message), SlowSubscriber::Wait) => {
                 self.waiting.push((recipient, message));
             }
-            (Err(TrySendError::Full(message)), SlowSubscriber::Miss) => {
+            (TrySendError::Full(message), SlowSubscriber::Miss) => {
                 self.miss(&recipient, DeadLetterReason::SubscriberFull, Some(message));
             }
-            (Err(TrySendError::Full(message)), SlowSubscriber::Remove) => {
+            (TrySendError::Full(message), SlowSubscriber::Remove) => {
                 let reason = DeadLetterReason::SubscriberFull;
                 let destination = &recipient.destination;
                 destination.record_lost(self.publisher, reason, message);
                 self.remove(recipient);
             }
-            (Err(error), _) => self.miss(&recipient, DeadLetterReason::Lost, error.into_message()),
+            (error, _) => self.miss(&recipient, DeadLetterReason::Lost, error.into_message()),
         }
     }
 
     /// Waits concurrently for the full queues whose policy is [`SlowSubscriber::Wait`].
     pub(super) async fn finish(&mut self) {
+        if self.waiting.is_empty() {
+            return;
+        }
+
         let waiting = std::mem::take(&mut self.waiting);
         let sends = waiting.into_iter().map(async |(recipient, message)| {
             let result = recipient.destination.send(message).await;

@@ -119,15 +119,18 @@ impl<M: Send + 'static> Group<M> {
     fn start_broadcast(
         &self,
         on_slow: SlowSubscriber,
-        make_message: impl FnMut() -> M,
+        mut make_message: impl FnMut() -> M,
     ) -> FanOut<'_, M> {
         let to_recipient = |identity, member: &Registration<M>| Recipient {
             identity: Some(identity),
             destination: member.destination.clone(),
-            on_slow,
         };
-        let recipients = self.service.registrations.collect(to_recipient);
-        FanOut::start(&self.environment, recipients, make_message)
+
+        let mut fan_out = FanOut::new(&self.environment);
+        for member in self.service.registrations.snapshot(to_recipient).iter() {
+            fan_out.offer(member, on_slow, make_message());
+        }
+        fan_out
     }
 
     /// Sends `watcher` a [`GroupEvent::Joined`] for each member, and then an event for each change,

@@ -16,5 +16,5 @@ pub(crate) use fan_out::is_sharded;
 pub use fan_out::{PublishReport, SlowSubscriber};
 pub use group::{Group, GroupError, GroupEvent};
 pub use lookup::LookupError;
-pub use receptionist::{Listing, Receptionist, ServiceKey};
+pub use receptionist::{Listing, ListingReader, Receptionist, ServiceKey};
 pub use topic::{Topic, TopicError};

@@ -12,6 +12,7 @@ use crate::environment::Environment;
 use crate::mailbox::Envelope;
 use crate::refs::{ActorRef, Permit};
 use crate::system::System;
+use crate::watch_channel;
 
 /// A subscriber gets its next listing after one millisecond for this many actors in the last one.
 /// A listing copies them all, so one for each of many registrations would take quadratic time.
@@ -77,6 +78,34 @@ impl<M> fmt::Debug for Listing<M> {
         f.debug_struct("Listing")
             .field("actors", &self.actors)
             .finish()
+    }
+}
+
+/// Follows a key for a caller that needs its actors less often than they change. Unlike a
+/// subscription, it costs nothing in between.
+#[doc(hidden)]
+pub struct ListingReader<M> {
+    service: Arc<Service<M>>,
+    /// `None` until the first listing has been read.
+    changes: Option<watch_channel::Receiver<()>>,
+}
+
+impl<M: Send + 'static> ListingReader<M> {
+    /// Returns the registered actors, unless they are the same as in the last call.
+    pub fn read_if_changed(&mut self) -> Option<Vec<ActorRef<M>>> {
+        // In this order, so that a change in between leads to another listing.
+        match &mut self.changes {
+            None => self.changes = Some(self.service.registrations.changes()),
+            Some(changes) if changes.has_changed() => changes.get_and_mark_seen(),
+            Some(_) => return None,
+        }
+        Some(self.service.actors())
+    }
+}
+
+impl<M> fmt::Debug for ListingReader<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ListingReader({})", self.service.name())
     }
 }
 
@@ -174,6 +203,16 @@ impl Receptionist {
             let identity = Identity::of(&**subscriber.inner());
             service.subscriptions.leave(identity);
         }
+    }
+
+    /// Returns a reader of `key`, unless that is new and the system has reached its limit.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reader<M: Send + 'static>(&self, key: &ServiceKey<M>) -> Option<ListingReader<M>> {
+        Some(ListingReader {
+            service: self.get_or_create_service(key)?,
+            changes: None,
+        })
     }
 
     fn find_service<M: Send + 'static>(&self, key: &ServiceKey<M>) -> Option<Arc<Service<M>>> {

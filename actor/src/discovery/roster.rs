@@ -107,6 +107,9 @@ struct Members {
     last_ticket: Ticket,
     /// The member whose turn it was last.
     last_in_turn: Ticket,
+    /// The result of [`Roster::snapshot`], until the next change. The members hold all that it
+    /// holds, so dropping it runs no user code.
+    snapshot: Option<Arc<dyn Any + Send + Sync>>,
 }
 
 /// A member. It must be dropped outside the lock, because the last reference to an adapter also
@@ -174,6 +177,7 @@ impl Members {
         }
 
         let maker = member.maker;
+        self.snapshot = None;
         self.tickets.insert(member.identity, ticket);
         self.by_ticket.insert(ticket, member);
 
@@ -185,6 +189,12 @@ impl Members {
         }
     }
 
+    fn collect<D: Any, T>(&self, select: impl Fn(Identity, &D) -> T) -> Vec<T> {
+        let members = self.by_ticket.values();
+        let selected = members.map(|member| select(member.identity, member.details()));
+        selected.collect()
+    }
+
     fn find(&mut self, identity: Identity) -> Option<(Ticket, &mut Member)> {
         let ticket = *self.tickets.get(&identity)?;
         Some((ticket, self.by_ticket.get_mut(&ticket)?))
@@ -193,6 +203,7 @@ impl Members {
     fn remove(&mut self, ticket: Ticket) -> Option<Box<Member>> {
         let member = self.by_ticket.remove(&ticket)?;
         self.tickets.remove(&member.identity);
+        self.snapshot = None;
         Some(member)
     }
 }
@@ -453,10 +464,23 @@ impl Roster {
     /// Returns what `select` makes of each member's details, which must be of type `D`. It runs
     /// under the lock.
     pub(super) fn collect<D: Any, T>(&self, select: impl Fn(Identity, &D) -> T) -> Vec<T> {
-        let members = self.members.lock();
-        let members = members.by_ticket.values();
-        let selected = members.map(|member| select(member.identity, member.details()));
-        selected.collect()
+        self.members.lock().collect(select)
+    }
+
+    /// Like [`collect`](Self::collect), but shares the result until the members change. All calls
+    /// must pass the same `select`.
+    pub(super) fn snapshot<D: Any, T: Any + Send + Sync>(
+        &self,
+        select: impl Fn(Identity, &D) -> T,
+    ) -> Arc<Vec<T>> {
+        let mut members = self.members.lock();
+        if let Some(snapshot) = members.snapshot.clone() {
+            return snapshot.downcast().expect("all snapshots have one type");
+        }
+
+        let snapshot = Arc::new(members.collect(select));
+        members.snapshot = Some(Arc::clone(&snapshot) as _);
+        snapshot
     }
 
     /// Like [`collect`](Self::collect), for the member with `identity`.

@@ -131,14 +131,13 @@ impl<M: Clone + Send + 'static> Topic<M> {
         // Without this, a publish loop that never waits for a subscriber would never yield.
         consume_budget().await;
 
-        let recipients = self.subscribers();
+        let fan_out = self.offer_to_subscribers(&message);
         #[cfg(feature = "remote")]
-        let recipients = self.with_peers(recipients);
-        self.send_to(recipients, message).await
+        let fan_out = self.offer_to_peers(fan_out, &message);
+        self.finish(fan_out).await
     }
 
-    async fn send_to(&self, recipients: Vec<Recipient<M>>, message: M) -> PublishReport {
-        let mut fan_out = FanOut::start(&self.environment, recipients, || message.clone());
+    async fn finish(&self, mut fan_out: FanOut<'_, M>) -> PublishReport {
         fan_out.finish().await;
 
         for recipient in fan_out.removed {
@@ -153,13 +152,20 @@ impl<M: Clone + Send + 'static> Topic<M> {
         fan_out.report
     }
 
-    fn subscribers(&self) -> Vec<Recipient<M>> {
-        let to_recipient = |identity, subscription: &Subscription<M>| Recipient {
-            identity: Some(identity),
-            destination: subscription.destination.clone(),
-            on_slow: subscription.on_slow,
+    fn offer_to_subscribers(&self, message: &M) -> FanOut<'_, M> {
+        let select = |identity, subscription: &Subscription<M>| {
+            let recipient = Recipient {
+                identity: Some(identity),
+                destination: subscription.destination.clone(),
+            };
+            (recipient, subscription.on_slow)
         };
-        self.shared.subscribers.collect(to_recipient)
+
+        let mut fan_out = FanOut::new(&self.environment);
+        for (subscriber, on_slow) in self.shared.subscribers.snapshot(select).iter() {
+            fan_out.offer(subscriber, *on_slow, message.clone());
+        }
+        fan_out
     }
 }
 
@@ -177,7 +183,8 @@ impl<M: Clone + Send + 'static> Topic<M> {
     /// Publishes a message from a peer, which has sent it to the other nodes itself.
     pub(crate) async fn publish_locally(&self, message: M) {
         consume_budget().await;
-        self.send_to(self.subscribers(), message).await;
+        let fan_out = self.offer_to_subscribers(&message);
+        self.finish(fan_out).await;
     }
 
     /// Returns the address of the topic, which no other has while this handle exists.
@@ -185,19 +192,20 @@ impl<M: Clone + Send + 'static> Topic<M> {
         Arc::as_ptr(&self.shared).addr()
     }
 
-    fn with_peers(&self, mut recipients: Vec<Recipient<M>>) -> Vec<Recipient<M>> {
+    fn offer_to_peers<'a>(&self, mut fan_out: FanOut<'a, M>, message: &M) -> FanOut<'a, M> {
         let shared_with = self.shared.peers.lock().clone();
         for peers in shared_with {
             let outboxes = peers.outboxes().into_iter();
-            let open = outboxes.filter(|outbox| !outbox.is_closed());
-            recipients.extend(open.map(|outbox| Recipient {
-                identity: None,
-                destination: Destination::Outbox(outbox),
-                on_slow: peers.on_slow(),
-            }));
+            for outbox in outboxes.filter(|outbox| !outbox.is_closed()) {
+                let peer = Recipient {
+                    identity: None,
+                    destination: Destination::Outbox(outbox),
+                };
+                fan_out.offer(&peer, peers.on_slow(), message.clone());
+            }
         }
 
-        recipients
+        fan_out
     }
 }
 

@@ -10,7 +10,8 @@ use loom::sync::Arc;
 use loom::thread;
 
 use super::{
-    Batch, DequeuedCount, Envelope, Mailbox, MailboxConfig, Received, RefusalReason, Reservation,
+    Batch, DequeuedCount, Envelope, IdleBuffers, Mailbox, MailboxConfig, Received, RefusalReason,
+    Reservation,
 };
 
 type Message = (u8, u8);
@@ -69,7 +70,11 @@ async fn receive(mailbox: &Mailbox<Message>, count: usize) -> Vec<Message> {
             continue;
         }
 
-        match poll_fn(|cx| mailbox.poll_recv(&mut batch, &DequeuedCount::default(), cx)).await {
+        match poll_fn(|cx| {
+            mailbox.poll_recv(&mut batch, &DequeuedCount::default(), IdleBuffers::Free, cx)
+        })
+        .await
+        {
             Received::Message(envelope) => received.push(envelope.message),
             Received::Batch => {
                 received.extend(std::iter::from_fn(|| batch.pop()).map(|e| e.message));
@@ -309,7 +314,7 @@ fn loom_control_wakeup_is_not_lost() {
             // Like the actor, register the waker before checking the flag.
             assert!(
                 mailbox
-                    .poll_recv(&mut batch, &DequeuedCount::default(), cx)
+                    .poll_recv(&mut batch, &DequeuedCount::default(), IdleBuffers::Free, cx)
                     .is_pending()
             );
 

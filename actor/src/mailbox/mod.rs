@@ -41,7 +41,7 @@ pub(crate) use envelope::{
 pub(crate) use ordered_signals::{QueuedSignal, SignalPayload, SupersededFlag};
 pub(crate) use pool_member::PoolMember;
 pub(crate) use pool_role::{PoolRole, Receiver, StashState};
-pub(crate) use receive_buffer::Batch;
+pub(crate) use receive_buffer::{Batch, IdleBuffers};
 pub(crate) use receiver::Received;
 pub(crate) use sender::{Evicted, EvictionReason, RefusalReason, Refused, Reservation, must_yield};
 pub(crate) use shared_queue::SharedQueue;

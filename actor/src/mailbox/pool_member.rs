@@ -6,6 +6,7 @@
 //! actor, these do not overtake earlier messages. So the worker notes where the pool's queue ends
 //! when it finds them, and takes jobs until the queue has passed that point.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
@@ -22,6 +23,9 @@ pub(crate) struct PoolMember<M> {
     queue: Arc<SharedQueue<M>>,
     id: MemberId,
     state: SpinLock<MemberState>,
+    /// Whether `state` is known to be [blank](MemberState::is_blank), which saves its lock. Only the
+    /// worker's task uses this.
+    is_blank: AtomicBool,
 }
 
 #[derive(Default)]
@@ -58,10 +62,12 @@ impl<M> PoolMember<M> {
             id: queue.join(),
             queue,
             state: SpinLock::new(MemberState::default()),
+            is_blank: AtomicBool::new(true),
         }
     }
 
     /// Receives the next job or item, without waiting.
+    #[inline(always)]
     fn try_recv(
         &self,
         own: &Mailbox<M>,
@@ -69,7 +75,11 @@ impl<M> PoolMember<M> {
         cx: &Context<'_>,
     ) -> Attempt<M> {
         // Taken out of its lock, because the steps below wake other tasks.
-        let mut state = std::mem::take(&mut *self.state.lock());
+        let mut state = if self.is_blank.load(Relaxed) {
+            MemberState::default()
+        } else {
+            std::mem::take(&mut *self.state.lock())
+        };
         let was_woken = self.return_ticket(state.idle_ticket.take());
         let (own_items, gate) = own.items_and_gate();
 
@@ -94,6 +104,7 @@ impl<M> PoolMember<M> {
             Some(Taken::Job(job)) => job.attachment.as_ref().map(Arc::downgrade),
             Some(Taken::Shed(_)) | None => None,
         };
+        self.is_blank.store(state.is_blank(), Relaxed);
         if !state.is_blank() {
             *self.state.lock() = state;
         }
@@ -141,6 +152,7 @@ impl<M> PoolMember<M> {
         let waker = cx.waker().clone();
         let ticket = self.queue.update_idle(|idle| idle.enqueue(waker));
 
+        self.is_blank.store(false, Relaxed);
         let previous = self.state.lock().idle_ticket.replace(ticket);
         debug_assert!(previous.is_none(), "a worker must wait only once at a time");
 

@@ -11,6 +11,14 @@ use std::collections::VecDeque;
 
 use super::envelope::Envelope;
 
+/// What a consumer that parks does with the buffers that a burst has left.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IdleBuffers {
+    Free,
+    /// The consumer must make sure that it is woken soon, to free them then.
+    Keep,
+}
+
 /// The consumer's local buffer of messages.
 ///
 /// The consumer takes the entire FIFO queue by swapping buffers, which moves no message. Those
@@ -48,6 +56,11 @@ impl<M> Batch<M> {
     /// Returns whether the buffer holds any message, ready or not.
     pub(crate) fn holds_messages(&self) -> bool {
         !self.messages.is_empty()
+    }
+
+    /// Returns whether the buffer has an allocation.
+    pub(crate) fn is_allocated(&self) -> bool {
+        self.messages.capacity() > 0
     }
 
     /// Inserts a message ahead of all others.

@@ -11,7 +11,7 @@ use super::envelope::Envelope;
 use super::ordered_signals::{OrderedSignals, QueuedSignal};
 use super::pool_role::PoolRole;
 use super::queue::Queue;
-use super::receive_buffer::{Batch, free_buffer};
+use super::receive_buffer::{Batch, IdleBuffers, free_buffer};
 use super::state::{Mailbox, State};
 
 /// The maximum number of messages per receive call. It is large enough to amortize the lock and the
@@ -73,12 +73,12 @@ impl<M> Mailbox<M> {
         self.lock_to_park().recv_single_and_park(batch, dequeued)
     }
 
-    /// Receives the next message, batch or signal, or parks the consumer until there is one. Frees
-    /// the buffers left over from a burst before parking.
+    /// Receives the next message, batch or signal, or parks the consumer until there is one.
     pub(crate) fn poll_recv(
         &self,
         batch: &mut Batch<M>,
         dequeued: &DequeuedCount,
+        buffers: IdleBuffers,
         cx: &mut Context<'_>,
     ) -> Poll<Received<M>> {
         debug_assert_eq!(batch.ready, 0, "ready messages must be handled first");
@@ -88,7 +88,7 @@ impl<M> Mailbox<M> {
             let mut state = self.lock_to_park();
             let received = state.try_recv(batch, dequeued);
             if matches!(received, Received::Empty) {
-                state.park(batch);
+                state.park(batch, buffers);
                 return Poll::Pending;
             }
 
@@ -422,9 +422,11 @@ impl<M> State<M> {
         signal
     }
 
-    fn park(&mut self, batch: &mut Batch<M>) {
-        self.free_buffer();
-        batch.free_buffer();
+    fn park(&mut self, batch: &mut Batch<M>, buffers: IdleBuffers) {
+        if buffers == IdleBuffers::Free {
+            self.free_buffer();
+            batch.free_buffer();
+        }
         self.admission.consumer_parked = true;
     }
 

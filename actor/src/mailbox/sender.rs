@@ -112,7 +112,14 @@ impl<M> Mailbox<M> {
 
     #[cold]
     fn push_contended(&self, envelope: Envelope<M>) -> PushResult<M> {
-        if self.side_queue().is_none() {
+        // An ask waits anyway, and is faster on the fast path, which the side queue turns off.
+        let is_ask = || {
+            envelope
+                .attachment
+                .as_deref()
+                .is_some_and(Attachment::is_ask)
+        };
+        if self.side_queue().is_none() && !is_ask() {
             self.open_side_queue();
         }
 
@@ -123,7 +130,10 @@ impl<M> Mailbox<M> {
                     self.wake_if_parked(should_wake);
                     return Ok(None);
                 }
-                Err(NoPermit::Full) => return overflow(side_queue.overflow, envelope),
+                Err(NoPermit::Full) => {
+                    side_queue.record_refusal();
+                    return overflow(side_queue.overflow, envelope);
+                }
                 Err(NoPermit::Unknown) => {}
             }
         }

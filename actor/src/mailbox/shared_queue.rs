@@ -152,6 +152,7 @@ impl<M> SharedQueue<M> {
     }
 
     /// Takes the next job, unless all that were queued at `before` have been taken.
+    #[inline(always)]
     pub(super) fn take(&self, before: Option<&[u64]>) -> Option<Taken<M>> {
         let mut state = self.jobs.lock();
         if before.is_some_and(|positions| state.queue.has_removed(positions)) {

@@ -11,7 +11,8 @@
 //! side queue's messages into it, which keeps each sender's order, and turns the capacity that it
 //! has freed into permits before it unlocks.
 //!
-//! The side queue closes after a series of sends in which no two senders have used it at once.
+//! The side queue closes after a series of sends in which no two senders have used it at once, and
+//! none was refused.
 
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 
@@ -88,6 +89,13 @@ impl<M> SideQueue<M> {
             Ok(_) => Ok(()),
             Err(0) if self.is_bounded => Err(NoPermit::Full),
             Err(_) => Err(NoPermit::Unknown),
+        }
+    }
+
+    /// Keeps the side queue open, because senders that are refused would contend for the lock.
+    pub(super) fn record_refusal(&self) {
+        if self.uncontended_sends.load(Relaxed) > 0 {
+            self.uncontended_sends.store(0, Relaxed);
         }
     }
 

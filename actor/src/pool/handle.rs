@@ -223,7 +223,12 @@ impl<M: Send + 'static> Target for Pool<M> {
         make_message: fn(&mut Option<A>) -> Option<M>,
     ) -> Tell<'_, M> {
         let message = make_message(&mut Some(arguments));
-        self.tell(message.expect("the first attempt has its arguments"))
+        let message = message.expect("the first attempt has its arguments");
+        match self.shared.queue {
+            // Unlike `self.tell`, this borrows the reference.
+            Some(_) => self.reference.tell(message),
+            None => self.tell(message),
+        }
     }
 
     fn call_ask<A: Send + 'static, R: Send + 'static>(

@@ -34,7 +34,22 @@ impl<M: Send + 'static> QueueIntake<M> {
             attach_current_span(&mut job.attachment);
         }
 
-        let evicted = match push(self.queue.jobs(), job) {
+        self.finish(push(self.queue.jobs(), job))
+    }
+
+    /// Like [`send`](Self::send), for a plain message, which is copied less often without an envelope.
+    pub(super) fn tell(&self, message: M) -> Result<(), Undelivered<M>> {
+        self.finish(self.queue.jobs().tell(message))
+    }
+
+    #[inline(always)]
+    fn finish(&self, pushed: Result<Option<Evicted<M>>, Refused<M>>) -> Result<(), Undelivered<M>> {
+        if matches!(pushed, Ok(None)) {
+            self.queue.wake_worker();
+            return Ok(());
+        }
+
+        let evicted = match pushed {
             Ok(evicted) => evicted,
             Err(refused) if refused.reason == RefusalReason::Stopped && self.is_insider() => {
                 self.queue.jobs().push_from_insider(refused.envelope)?

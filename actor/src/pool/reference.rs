@@ -148,6 +148,13 @@ impl<M: Send + 'static> Deliver<M> for PoolRef<M> {
         }
     }
 
+    fn tell(&self, message: M) -> Result<(), Undelivered<M>> {
+        match &self.intake {
+            Intake::Queue(intake) if !intake.is_traced => intake.tell(message),
+            _ => self.push_cooperative(Envelope::new(message)),
+        }
+    }
+
     fn poll_reserve(
         &self,
         reservation: &mut Reservation,

@@ -17,7 +17,8 @@ use crate::dead_letters::DeadLetterReason;
 use crate::failure::{ActorResult, Failure};
 use crate::id::ActorId;
 use crate::mailbox::{
-    Attachment, Envelope, HandlerStatus, Received, RefusalReason, SignalPayload, StartDecision,
+    Attachment, Envelope, HandlerStatus, IdleBuffers, Received, RefusalReason, SignalPayload,
+    StartDecision,
 };
 use crate::signal::Signal;
 use crate::time::TimeSlice;
@@ -260,13 +261,28 @@ impl<A: Actor> ActorTask<A> {
     }
 
     /// Returns the next tick, or else the next item of a stream.
-    #[inline(never)]
+    #[inline(always)]
     fn next_from_other_sources(&mut self, cx: &mut Context<'_>) -> Option<Envelope<A::Msg>> {
+        let mut next = None;
+        self.read_other_sources(&mut next, cx);
+        next
+    }
+
+    /// The message is written in place, because each call that returned it would copy it.
+    #[inline(never)]
+    fn read_other_sources(&mut self, next: &mut Option<Envelope<A::Msg>>, cx: &mut Context<'_>) {
         let ctx = &mut self.typed.ctx;
-        let envelope = ctx.next_tick().or_else(|| ctx.next_item(cx))?;
-        ctx.cell.mailbox.stop_waiting_for_jobs();
-        self.start_sampling();
-        Some(envelope)
+        if ctx.is_firing_timers() {
+            *next = ctx.next_tick();
+        }
+        if next.is_none() {
+            ctx.read_item(next, cx);
+        }
+
+        if next.is_some() {
+            ctx.cell.mailbox.stop_waiting_for_jobs();
+            self.start_sampling();
+        }
     }
 
     /// Receives the first message of a time slice, if no other is queued.
@@ -315,7 +331,10 @@ impl<A: Actor> ActorTask<A> {
             // A busy actor does not park on an empty mailbox, but yields and checks it again.
             mailbox.try_recv(&mut self.typed.ctx.batch, dequeued)
         } else {
-            match mailbox.poll_recv(&mut self.typed.ctx.batch, dequeued, cx) {
+            let buffers = self
+                .core
+                .idle_buffers(self.typed.ctx.batch.is_allocated(), cx);
+            match mailbox.poll_recv(&mut self.typed.ctx.batch, dequeued, buffers, cx) {
                 Poll::Ready(received) => received,
                 Poll::Pending => return self.poll_empty(cx),
             }
@@ -572,6 +591,19 @@ impl TaskCore {
     fn poll_yield(&self, cx: &mut Context<'_>) -> Poll<()> {
         let driver = &self.cell.environment().timer_driver;
         self.current.time_slice.poll_yield(driver, cx)
+    }
+
+    /// Keeps the buffers of a burst for a moment, in which the next one often arrives. A buffer that
+    /// one thread allocates and another frees makes them contend for the allocator's lock.
+    fn idle_buffers(&self, is_allocated: bool, cx: &mut Context<'_>) -> IdleBuffers {
+        if is_allocated && self.current.time_slice.follows_messages() {
+            let driver = &self.cell.environment().timer_driver;
+            if driver.has_thread() && driver.defer_wakeup(cx) {
+                return IdleBuffers::Keep;
+            }
+        }
+
+        IdleBuffers::Free
     }
 
     /// Yields to check the mailbox once more, as more messages are likely after a busy time slice.

@@ -92,6 +92,11 @@ impl TimeSlice {
         self.messages == 0
     }
 
+    /// Returns whether the actor has handled a message since it was last woken.
+    pub(crate) fn follows_messages(&self) -> bool {
+        self.messages > 0 || self.is_recheck
+    }
+
     /// Returns whether more messages are likely: the actor handled at least `BUSY_SLICE_MESSAGES`
     /// messages in this time slice, or at least one if the previous time slice was busy.
     pub(crate) fn is_busy(&self) -> bool {

@@ -37,4 +37,5 @@ pub(crate) use settle::awaits_descendants;
 pub use stats::ActorState;
 pub(crate) use stats::Sampler;
 pub(crate) use termination::{finalize, notify_parent, stop_if_unreachable};
+pub(crate) use usage::BackgroundWork;
 pub(crate) use wait_graph::is_deadlocked;

@@ -21,8 +21,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
 use super::{
-    Batch, DequeuedCount, Envelope, Evicted, EvictionReason, Mailbox, MailboxConfig, QueuedSignal,
-    Received, RefusalReason, Reservation, SignalPayload,
+    Batch, DequeuedCount, Envelope, Evicted, EvictionReason, IdleBuffers, Mailbox, MailboxConfig,
+    QueuedSignal, Received, RefusalReason, Reservation, SignalPayload,
 };
 
 /// Creates a mailbox from a configuration that must be valid.
@@ -106,7 +106,7 @@ impl<'a, M> Consumer<'a, M> {
 
         match self
             .mailbox
-            .poll_recv(&mut self.batch, &self.dequeued, &mut cx)
+            .poll_recv(&mut self.batch, &self.dequeued, IdleBuffers::Free, &mut cx)
         {
             Poll::Ready(Received::Drained) | Poll::Pending => true,
             Poll::Ready(received) => {

@@ -396,3 +396,28 @@ async fn stream_into_unbounded_mailbox_yields_to_other_tasks() {
         "{max_per_turn} items pulled without yielding"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn streams_that_wait_and_streams_that_do_not_take_turns() {
+    let (_system, harness, a) = setup(8).await;
+    let pauses = |number| async move {
+        tokio::task::yield_now().await;
+        number
+    };
+
+    a.try_tell(attach(stream::pending())).unwrap();
+    a.try_tell(attach(stream::iter(10_000..20_000))).unwrap();
+    a.try_tell(attach(stream::iter(20_000..30_000))).unwrap();
+    a.try_tell(attach(stream::iter(0..3).then(pauses))).unwrap();
+    sleep(secs(1)).await;
+
+    let log = harness.take_log();
+    let position = |number: u32| log.iter().position(|line| *line == format!("a {number}"));
+    assert_eq!(log.len(), 20_003 + 3, "each item and each end arrives once");
+    assert!(position(0) < position(1) && position(1) < position(2));
+    assert!(
+        position(2) < position(15_000),
+        "a woken stream has its turn"
+    );
+    assert!(position(20_100) < position(10_110) && position(10_100) < position(20_110));
+}

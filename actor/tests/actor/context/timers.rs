@@ -1,5 +1,6 @@
 //! Timers and intervals.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -383,4 +384,37 @@ async fn panic_in_interval_closure_fails_the_actor() {
     .await;
     sleep(secs(5)).await;
     assert_eq!(harness.instance("a").await, 2);
+}
+
+/// A postponed timer keeps its earlier place in the schedule for a while, which must not show.
+#[tokio::test(start_paused = true)]
+async fn timers_fire_when_and_in_the_order_in_which_they_were_last_set() {
+    for seed in 0..8 {
+        let system = System::builder("timers").seed([seed; 32]).build();
+        let harness = Harness::default();
+        harness.spawn(&system, &spec("a")).await;
+        harness.take_log();
+
+        // The due time and the step of each key.
+        let mut model = BTreeMap::new();
+        for step in 0..200 {
+            let key = system.random() % 5;
+            let delay = 1 + system.random() % 8;
+            let set = move |ctx: &mut Context<TestActor>| {
+                ctx.set_timer(key, secs(delay), Command::Log(step)).unwrap();
+            };
+            with_context(&harness, set).await;
+            model.insert(key, (Instant::now() + secs(delay), step));
+
+            // The extra time keeps the next step apart from the ticks.
+            sleep(secs(system.random() % 3) + ms(2)).await;
+            let is_due = |_: &u64, (due, _): &mut (Instant, u32)| *due <= Instant::now();
+            let due: BTreeSet<_> = model
+                .extract_if(.., is_due)
+                .map(|(_, timer)| timer)
+                .collect();
+            let expected: Vec<_> = due.iter().map(|(_, step)| format!("a {step}")).collect();
+            assert_eq!(harness.take_log(), expected, "seed {seed}, step {step}");
+        }
+    }
 }
