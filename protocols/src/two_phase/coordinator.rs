@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::decision_log::{DecisionBackend, DecisionLog, DecisionStore};
 use super::discovery::{
-    EncodedOperations, EndpointDirectory, EndpointName, PeerEvent, validate_name,
+    EncodedOperations, EndpointDirectory, EndpointName, TwoPhasePacket, validate_name,
 };
 use super::error::TransactionError;
 use super::recovery_supervisor::{Recover, RecoveryMsg, RecoverySupervisor};
@@ -235,7 +235,7 @@ pub(super) struct CommitRequest {
 
 /// A message to the [`CoordinatorHost`].
 pub(super) enum CoordinatorMsg {
-    Peer(PeerEvent),
+    Peer(TwoPhasePacket),
     Commit(CommitRequest),
     /// Refuses new transactions, and replies once all callers have their outcome.
     Drain(Reply<()>),
@@ -347,7 +347,8 @@ impl Host for CoordinatorHost {
             ));
         }
 
-        EndpointDirectory::register(ctx, |event| DriverMsg::Host(CoordinatorMsg::Peer(event)))
+        let wrap = |packet| DriverMsg::Host(CoordinatorMsg::Peer(packet));
+        self.directory.register(ctx, wrap)
     }
 
     async fn handle_message(
@@ -357,8 +358,8 @@ impl Host for CoordinatorHost {
         ctx: &mut Context<Driver<Self>>,
     ) -> Result<Option<CoordinatorInput<EndpointName, EncodedOperations>>, Failure> {
         Ok(match message {
-            CoordinatorMsg::Peer(event) => {
-                let received = self.directory.receive(event);
+            CoordinatorMsg::Peer(packet) => {
+                let received = packet.open();
                 received.map(|(from, message)| CoordinatorInput::Received(from, message))
             }
             CoordinatorMsg::Commit(request) if self.drain_waiters.is_some() => {

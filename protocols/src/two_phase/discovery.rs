@@ -10,7 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use greenroom::remote::{Node, RemoteMessage, ShareError};
-use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, Listing, ServiceKey, System};
+use greenroom::{
+    Actor, ActorRef, ActorResult, Context, Failure, ListingReader, ServiceKey, System,
+};
 use greenroom_protocols_core::ConfigError;
 use greenroom_protocols_core::two_phase::Message;
 use greenroom_resilience::logging;
@@ -114,6 +116,22 @@ pub(super) fn validate_name(name: &str) -> Result<EndpointName, ConfigError> {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct TwoPhasePacket(Opaque<(EndpointName, ProtocolMessage)>);
 
+impl TwoPhasePacket {
+    /// Returns the sender and the message, unless they contain an invalid name. Names are persisted
+    /// and interpolated into SQL.
+    pub(super) fn open(self) -> Option<(EndpointName, ProtocolMessage)> {
+        let Opaque((from, message)) = self.0;
+        let are_others_valid = match &message {
+            Message::Prepare(_, info, _) => info
+                .other_participants
+                .iter()
+                .all(|name| is_valid_name(name)),
+            _ => true,
+        };
+        (are_others_valid && is_valid_name(&from)).then_some((from, message))
+    }
+}
+
 impl RemoteMessage for TwoPhasePacket {
     const NAME: &'static str = "greenroom/two-phase@1";
     const IS_LOSS_TOLERANT: bool = true;
@@ -144,13 +162,6 @@ pub(super) fn registered_names(system: &System) -> Vec<EndpointName> {
         .collect()
 }
 
-/// A message from another two-phase commit endpoint (coordinator or participant), or the
-/// receptionist's updated list of endpoints.
-pub(super) enum PeerEvent {
-    Packet(TwoPhasePacket),
-    Listing(Listing<TwoPhasePacket>),
-}
-
 /// How long messages must have been undeliverable before the first warning. It exceeds a restart.
 const MISSING_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -158,6 +169,10 @@ const MISSING_TIMEOUT: Duration = Duration::from_secs(30);
 /// receives protocol messages through this directory.
 pub(super) struct EndpointDirectory {
     local_name: EndpointName,
+    /// `None` until the actor has started. With a subscription, each start of an endpoint would
+    /// make all others read the whole list.
+    listings: Option<ListingReader<TwoPhasePacket>>,
+    /// The endpoints at the last [`refresh`](Self::refresh).
     peers: BTreeMap<EndpointName, ActorRef<TwoPhasePacket>>,
     /// When the first and the last message of the current series were undeliverable.
     undeliverable: Option<(Instant, Instant)>,
@@ -168,25 +183,25 @@ impl EndpointDirectory {
     pub(super) const fn new(local_name: EndpointName) -> Self {
         Self {
             local_name,
+            listings: None,
             peers: BTreeMap::new(),
             undeliverable: None,
             warnings: WarningLimiter::new(Duration::from_secs(60)),
         }
     }
 
-    /// Registers this actor with the receptionist and subscribes it to the list of endpoints. The
-    /// last segment of the actor's path must be the endpoint's name.
+    /// Registers this actor with the receptionist. The last segment of the actor's path must be the
+    /// endpoint's name.
     pub(super) fn register<A: Actor>(
+        &mut self,
         ctx: &mut Context<A>,
-        wrap: impl Fn(PeerEvent) -> A::Msg + Clone + Send + Sync + 'static,
+        wrap: fn(TwoPhasePacket) -> A::Msg,
     ) -> ActorResult {
-        let wrap_listing = wrap.clone();
-        let inbox = ctx.adapt(move |packet| wrap(PeerEvent::Packet(packet)))?;
-        let listings = ctx.adapt(move |listing| wrap_listing(PeerEvent::Listing(listing)))?;
+        let inbox = ctx.adapt(wrap)?;
 
         let receptionist = ctx.system().receptionist();
-        let is_registered = receptionist.register(&SERVICE_KEY, &inbox)
-            && receptionist.subscribe(&SERVICE_KEY, &listings);
+        self.listings = receptionist.reader(&SERVICE_KEY);
+        let is_registered = self.listings.is_some() && receptionist.register(&SERVICE_KEY, &inbox);
         if !is_registered {
             return Err(Failure::message(
                 "cannot register for two-phase commit discovery: too many names in the system",
@@ -199,6 +214,8 @@ impl EndpointDirectory {
     /// Sends `message` on a best-effort basis. It is dropped if the peer is unknown or its mailbox
     /// is full; the protocol retransmits.
     pub(super) fn send(&mut self, to: &EndpointName, message: ProtocolMessage) {
+        self.refresh();
+
         let packet = TwoPhasePacket(Opaque((Arc::clone(&self.local_name), message)));
         match self.peers.get(to) {
             Some(peer) => drop(peer.try_tell(packet)),
@@ -211,6 +228,8 @@ impl EndpointDirectory {
         &mut self,
         mut names: impl Iterator<Item = &'a EndpointName>,
     ) -> Option<EndpointName> {
+        self.refresh();
+
         let absent = names.find(|name| !self.peers.contains_key(*name))?;
         self.report_missing(absent);
         Some(Arc::clone(absent))
@@ -237,30 +256,14 @@ impl EndpointDirectory {
         self.undeliverable = Some((first, now));
     }
 
-    /// Returns the sender and protocol message of a packet, unless it contains an invalid name. For
-    /// a receptionist listing, updates the known peers and returns `None`.
-    pub(super) fn receive(&mut self, event: PeerEvent) -> Option<(EndpointName, ProtocolMessage)> {
-        match event {
-            PeerEvent::Packet(TwoPhasePacket(Opaque((from, message)))) => {
-                // Validate all names, because they are persisted and interpolated into SQL.
-                let are_others_valid = match &message {
-                    Message::Prepare(_, info, _) => info
-                        .other_participants
-                        .iter()
-                        .all(|name| is_valid_name(name)),
-                    _ => true,
-                };
-                (are_others_valid && is_valid_name(&from)).then_some((from, message))
-            }
-            PeerEvent::Listing(listing) => {
-                // If two instances have the same name, the later one is the live one and wins.
-                self.peers = listing
-                    .actors
-                    .into_iter()
-                    .map(|actor| (actor.path().name().into(), actor))
-                    .collect();
-                None
-            }
+    fn refresh(&mut self) {
+        let listings = self.listings.as_mut();
+        if let Some(actors) = listings.and_then(ListingReader::read_if_changed) {
+            // If two instances have the same name, the later one is the live one and wins.
+            self.peers = actors
+                .into_iter()
+                .map(|actor| (actor.path().name().into(), actor))
+                .collect();
         }
     }
 }

@@ -18,7 +18,8 @@ use tokio::time::sleep;
 use super::coordinator::drain_local_coordinators;
 use super::decision_log::{DecisionLog, bind_participant};
 use super::discovery::{
-    EncodedOperations, EndpointDirectory, EndpointName, ParticipantKey, PeerEvent, validate_name,
+    EncodedOperations, EndpointDirectory, EndpointName, ParticipantKey, TwoPhasePacket,
+    validate_name,
 };
 use super::recovery_supervisor::{Recover, RecoveryMsg, RecoverySupervisor};
 use super::resource_manager::{RawRecord, ResourceManager};
@@ -308,7 +309,7 @@ const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A message to the [`ParticipantHost`].
 enum ParticipantMsg {
-    Peer(PeerEvent),
+    Peer(TwoPhasePacket),
     /// A resource manager call has finished, possibly with an input for the state machine.
     TaskFinished(Result<Option<ParticipantInput<EndpointName, EncodedOperations>>, Failure>),
     /// Commits or aborts an in-doubt transaction as decided by an operator instead of its
@@ -426,7 +427,8 @@ impl<P: ResourceManager> Host for ParticipantHost<P> {
     type Message = ParticipantMsg;
 
     async fn started(&mut self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
-        EndpointDirectory::register(ctx, |event| DriverMsg::Host(ParticipantMsg::Peer(event)))
+        let wrap = |packet| DriverMsg::Host(ParticipantMsg::Peer(packet));
+        self.directory.register(ctx, wrap)
     }
 
     async fn handle_message(
@@ -436,8 +438,8 @@ impl<P: ResourceManager> Host for ParticipantHost<P> {
         ctx: &mut Context<Driver<Self>>,
     ) -> Result<Option<ParticipantInput<EndpointName, EncodedOperations>>, Failure> {
         match message {
-            ParticipantMsg::Peer(event) => {
-                let received = self.directory.receive(event);
+            ParticipantMsg::Peer(packet) => {
+                let received = packet.open();
                 Ok(received.map(|(from, message)| ParticipantInput::Received(from, message)))
             }
             ParticipantMsg::TaskFinished(result) => {
