@@ -23,7 +23,8 @@ pub struct DurableConfig {
     pub(crate) passivate_after: Duration,
     pub(crate) max_active: usize,
     pub(crate) mailbox_capacity: usize,
-    pub(crate) snapshot_interval: u64,
+    /// `None` if snapshots follow the size of the state.
+    pub(crate) snapshot_interval: Option<u64>,
     pub(crate) event_retention: Option<Duration>,
     pub(crate) request_retention: Duration,
     pub(crate) max_cached_request_ids: usize,
@@ -49,7 +50,7 @@ impl Default for DurableConfig {
             passivate_after: Duration::from_secs(120),
             max_active: 2_048,
             mailbox_capacity: 1_024,
-            snapshot_interval: 100,
+            snapshot_interval: None,
             event_retention: None,
             request_retention: Duration::from_secs(24 * 60 * 60),
             max_cached_request_ids: 10_000_000,
@@ -94,9 +95,12 @@ impl DurableConfig {
         self
     }
 
-    /// Sets the number of events between two snapshots. Default: 100.
+    /// Sets the number of events between two snapshots. Default: 100, and more for a large state,
+    /// whose next snapshot waits until the events since the last one take as much space as that.
+    ///
+    /// See `docs/protocols/events.md#how-it-works`.
     pub const fn snapshot_interval(mut self, count: u64) -> Self {
-        self.snapshot_interval = count;
+        self.snapshot_interval = Some(count);
         self
     }
 
@@ -240,7 +244,7 @@ impl DurableConfig {
         let settings = [
             ("max_active", self.max_active == 0),
             ("mailbox_capacity", self.mailbox_capacity == 0),
-            ("snapshot_interval", self.snapshot_interval == 0),
+            ("snapshot_interval", self.snapshot_interval == Some(0)),
             ("max_running_tasks", self.max_running_tasks == 0),
             ("max_task_keys", self.max_task_keys == 0),
             ("max_backlog", self.max_backlog == 0),
@@ -263,6 +267,11 @@ impl DurableConfig {
 }
 
 impl DurableConfig {
+    /// Returns the fewest events between two snapshots.
+    pub(crate) fn min_snapshot_interval(&self) -> u64 {
+        self.snapshot_interval.unwrap_or(100)
+    }
+
     /// Returns whether events are kept forever.
     #[doc(hidden)]
     #[must_use]

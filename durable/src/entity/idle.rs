@@ -6,6 +6,7 @@ use std::mem::take;
 use greenroom::codec::CodecError;
 use serde::{Deserialize, Serialize};
 
+use super::activation::snapshots::LastSnapshot;
 use super::activation::{Activation, run_user_code};
 use super::followers::Followers;
 use super::host::EntityHost;
@@ -26,6 +27,7 @@ pub(super) struct IdleState {
 struct Record<'a> {
     revision: u64,
     marks: Marks,
+    snapshot: LastSnapshot,
     timers: BTreeMap<String, Position>,
     #[serde(borrow)]
     tasks: Vec<(&'a str, Position)>,
@@ -43,6 +45,7 @@ impl IdleState {
             let record = Record {
                 revision: activation.revision,
                 marks: activation.marks,
+                snapshot: activation.snapshot,
                 timers: take(&mut scope.timers),
                 tasks: scope.pending_tasks.iter().collect(),
                 state: &state,
@@ -72,6 +75,7 @@ impl IdleState {
         )?;
         activation.revision = record.revision;
         activation.marks = record.marks;
+        activation.snapshot = record.snapshot;
         activation.size.set_state(record.state.len());
         activation.followers = self.followers.map(|boxed| *boxed).unwrap_or_default();
 

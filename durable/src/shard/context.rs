@@ -145,7 +145,17 @@ impl<'a> CommitContext<'a> {
     /// Adds the next check of the dedup record `key` of `entity` to `commit`.
     pub(crate) fn schedule_cleanup(self, commit: &mut Commit, entity: &Arc<str>, key: &[u8]) {
         let retention = self.settings.config.request_retention;
-        let delay = retention.max(MIN_CHECK_INTERVAL);
+        self.schedule_check(commit, entity, key, retention.max(MIN_CHECK_INTERVAL));
+    }
+
+    /// Makes `entity` check its record `key` after `delay`.
+    pub(crate) fn schedule_check(
+        self,
+        commit: &mut Commit,
+        entity: &Arc<str>,
+        key: &[u8],
+        delay: Duration,
+    ) {
         let position = self.expiry_position(self.now + delay);
 
         let entry = Queued::Message {

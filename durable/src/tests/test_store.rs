@@ -213,6 +213,22 @@ impl StoredShard {
 }
 
 impl MemoryStore {
+    /// Returns the bytes of all values that have ever been written.
+    #[allow(
+        dead_code,
+        reason = "only one of the crates that include this file uses it"
+    )]
+    pub(crate) fn written_bytes(&self) -> usize {
+        let types = self.types.lock();
+        let shards = types.values().flat_map(|stored| stored.shards.values());
+        let size = |write: &ShardWrite| {
+            let changed = write.changes.iter().flat_map(|(_, value)| value);
+            let inserted = write.inserts.iter().map(|(_, value)| value);
+            changed.chain(inserted).map(Vec::len).sum::<usize>() + write.appended.len()
+        };
+        shards.flat_map(|shard| &shard.writes).map(size).sum()
+    }
+
     /// Returns the records of all shards. Each key starts with the name of its entity type.
     pub(crate) fn records(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
         let mut records = BTreeMap::new();

@@ -120,7 +120,11 @@ async fn check_record(
     }
 
     let shard = OwnedShard::current(engine, engine.node.sharding.shard_of(entity))?;
-    let record = read_dedup(&shard, key.to_vec()).await?;
+    let record = if *key == EntityKeys(entity).snapshot() {
+        None
+    } else {
+        read_dedup(&shard, key.to_vec()).await?
+    };
 
     let retention = engine.config().request_retention;
     let is_old = |record: &DedupRecord| record.since() + retention <= engine.wall_time();

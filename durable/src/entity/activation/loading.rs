@@ -34,7 +34,7 @@ impl Activation {
         deadline: Option<Instant>,
     ) -> Result<Loaded, Refusal> {
         let keys = EntityKeys(key);
-        let limit = PAGE_LEN.saturating_add(host.config().snapshot_interval) as usize;
+        let limit = PAGE_LEN.saturating_add(host.config().min_snapshot_interval()) as usize;
         let mut range = keys.state();
         let scan = |range: &Range<_>, deadline| {
             shard.scan_with_skip(range.clone(), limit, Some(keys.skip()), deadline)
@@ -106,6 +106,7 @@ impl Activation {
                 } = decode(value)?;
                 self.revision = revision;
                 self.size.set_state(state.len());
+                self.snapshot.on_stored(revision, state.len());
 
                 let restored = self.instance.restore(state);
                 return restored.map_err(|error| {
@@ -122,6 +123,7 @@ impl Activation {
                 replayed.map_err(|error| error.in_record(format_args!("event {number}")))?;
                 self.revision = number;
                 self.size.add_event(value.len());
+                self.snapshot.on_event(value.len());
             }
             StateKey::Event(_) => return Err(self.missing_event()),
         }

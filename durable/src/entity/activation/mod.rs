@@ -15,6 +15,7 @@ use std::sync::Arc;
 use greenroom::codec::CodecError;
 use greenroom::panic::catch_panic;
 
+use self::snapshots::LastSnapshot;
 use super::followers::Followers;
 use super::instance::AnyInstance;
 use crate::store::records::{DedupRecord, Marks, digest};
@@ -48,6 +49,7 @@ pub(crate) struct Activation {
     /// Saves the next delivery from the same sender a read.
     pub(super) last_sender: Option<Box<KnownSender>>,
     pub(super) size: Size,
+    pub(super) snapshot: LastSnapshot,
 }
 
 /// A copy of the record of what an entity has handled of one sender.
@@ -94,6 +96,7 @@ impl Activation {
             followers: Followers::default(),
             last_sender: None,
             size: Size::default(),
+            snapshot: LastSnapshot::default(),
         })
     }
 

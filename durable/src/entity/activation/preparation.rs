@@ -21,7 +21,7 @@ use crate::shard::feed::{Content, Item};
 use crate::store::records::revision::floor_of;
 use crate::store::records::{
     Address, Destination, EntityKeys, FeedEntry, KeySeed, Marks, Position, Queued, ShardKey,
-    StoredEvent, Trim, digest, encode,
+    StoredEvent, digest, encode,
 };
 use crate::wall_time::WallTime;
 use crate::wire::{Refusal, Response, Updates};
@@ -196,6 +196,7 @@ impl Activation {
 
         for event in events {
             self.size.add_event(event.len());
+            self.snapshot.on_event(event.len());
             prepared.revision = prepared.next_revision();
             let record_key = keys.event(prepared.revision);
             commit.insert(record_key, StoredEvent::encode(event, entry.time));
@@ -210,6 +211,7 @@ impl Activation {
             let has_changed = !existed || prepared.digest != self.digest;
             if entry.is_deletion {
                 prepared.delete(key, has_events.then_some(entry.time), commit);
+                self.snapshot.on_stored(prepared.revision, 0);
             } else if !is_deleted && has_changed {
                 prepared.revision = prepared.next_revision();
                 let record = snapshot_record(prepared.revision, 0, &state);
@@ -392,22 +394,8 @@ impl Prepared {
         commit.delete(keys.listing());
         commit.delete_snapshot(keys);
         if let Some(time) = time {
-            self.trim(key, first, time, commit);
+            self.marks.trim(key, first..=self.revision, time, commit);
         }
-    }
-
-    /// Schedules the deletion of the events from `first` on.
-    pub(super) fn trim(&mut self, key: &Arc<str>, first: u64, time: WallTime, commit: &mut Commit) {
-        self.marks.trimmed = self.revision;
-        commit.put(EntityKeys(key).marks(), encode(&self.marks));
-
-        commit.schedule_trim(Trim {
-            entity: Arc::clone(key),
-            events: first..self.revision + 1,
-            offset: 0,
-            time,
-            is_deletion: self.revision == self.marks.deleted,
-        });
     }
 }
 

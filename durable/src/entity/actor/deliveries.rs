@@ -229,6 +229,9 @@ impl EntityActor {
     /// Runs in the actor, so that no message or step changes the record meanwhile.
     pub(super) async fn on_cleanup(&mut self, cleanup: Cleanup) -> Result<(), Refusal> {
         self.enter().await?;
+        if cleanup.key == EntityKeys(&self.key).snapshot() {
+            return self.on_snapshot_due(cleanup.position).await;
+        }
 
         self.forget_sender();
         let commit = finish_cleanup(&self.shard, &self.key, cleanup).await?;

@@ -164,7 +164,8 @@ impl EntityActor {
 
         if commit.size > 0 {
             host.engine.settings.check_size(&commit)?;
-            let snapshot = activation.add_snapshot(host, &self.key, &mut prepared, &mut commit);
+            let snapshot =
+                activation.add_snapshot(host, &self.shard, &self.key, &mut prepared, &mut commit);
 
             let limit = match origin {
                 Origin::Message { .. } => BacklogLimit::Doubled,

@@ -6,6 +6,7 @@
 //! has nothing to repair, and a restart delay would hold up the entity's other callers.
 
 mod calls;
+mod deferred_snapshots;
 mod deliveries;
 mod execution;
 mod outcomes;

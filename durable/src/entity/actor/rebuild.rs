@@ -127,6 +127,9 @@ impl EntityActor {
     fn replace_snapshot(&mut self, activation: &mut Activation) -> Result<(), Refusal> {
         let keys = EntityKeys(&self.key);
         let state = run_user_code(|| activation.instance.encode_state())?;
+        activation
+            .snapshot
+            .on_stored(activation.revision, state.len());
         let SnapshotCommits { mut parts, last } =
             SnapshotCommits::new(&self.host, keys, activation.revision, &state);
 

@@ -54,7 +54,7 @@ pub(crate) enum Destination {
     Entities(Arc<str>),
     Sagas(Arc<str>),
     /// The cleanup of a [dedup record](crate::workers::dedup). The body is the key of
-    /// the record.
+    /// the record. With the key of the snapshot, the entity takes one that it has deferred.
     Cleanup,
     /// Sagas, for a [`StoredSignal`]. It has a channel of its own, so that one which is early does
     /// not hold up the start.

@@ -8,6 +8,7 @@ mod overload;
 mod partitions;
 mod refusals;
 mod saga_load;
+mod snapshots;
 mod space_alarm;
 mod store_calls;
 
