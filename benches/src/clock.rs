@@ -1,7 +1,8 @@
 //! The benchmarks' single point of access to the system clock.
 
-use std::fs;
 use std::time::{Duration, Instant};
+
+use rustix::time::{ClockId, clock_gettime};
 
 use crate::check::BoxError;
 
@@ -14,19 +15,11 @@ pub fn now() -> Instant {
     Instant::now()
 }
 
-/// Returns the user and system CPU time of all threads of this process, in steps of 10 ms.
+/// Returns the user and system CPU time of all threads of this process.
 ///
 /// # Errors
 ///
-/// Fails if `/proc/self/stat` cannot be read or parsed.
+/// Fails if the operating system reports a negative time.
 pub fn cpu_time() -> Result<Duration, BoxError> {
-    let stat = fs::read_to_string("/proc/self/stat")?;
-    // The second field is the program's name in parentheses, which can contain spaces.
-    let (_, fields) = stat.rsplit_once(')').ok_or("/proc/self/stat is invalid")?;
-    let mut ticks = 0;
-    for field in fields.split_whitespace().skip(11).take(2) {
-        ticks += field.parse::<u64>()?;
-    }
-
-    Ok(Duration::from_millis(10 * ticks))
+    Ok(clock_gettime(ClockId::ProcessCPUTime).try_into()?)
 }
