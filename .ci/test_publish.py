@@ -10,7 +10,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 RESULTS = "benches/results/actors.json"
-OUTPUTS = ["README.md", "benches/README.md", "benches/gossip.md", "benches/services.md"]
+OUTPUTS = ["README.md", "benches/README.md", "benches/features.md", "benches/gossip.md", "benches/services.md"]
 OUTPUTS += [path.relative_to(ROOT) for path in ROOT.glob("docs/*.svg")]
 OUTPUTS += [path.relative_to(ROOT) for path in ROOT.glob("benches/results/*.json")]
 INPUTS = ["publish", "chart.css", "compare/Cargo.toml", "compare/Cargo.lock", "restate/package.json"]
