@@ -156,7 +156,7 @@ groups:
         annotations:
           summary: "Sagas of {{ $labels.orchestrator }} on {{ $labels.instance }} cannot be compensated."
           description: Find them with "greenroom sagas list", fix the cause, and resume them.
-          runbook: docs/runbooks/requests.md
+          runbook: docs/runbooks/work.md
 
       - alert: GreenroomTransactionInDoubt
         expr: greenroom_transactions_in_doubt_max_age_seconds > 60
@@ -196,7 +196,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} has used half of the space outside of its reserve."
           description: Repairing or replacing the node needs room for a second copy. Enlarge the disk, or delete entities.
-          runbook: docs/runbooks/disks.md
+          runbook: docs/runbooks/nodes.md#disks
 
       - alert: GreenroomDiskFull
         expr: greenroom_disk_available_bytes < greenroom_disk_reserve_bytes
@@ -205,7 +205,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} has only its reserve left."
           description: If it stores entities, all nodes refuse to add data. Enlarge the disk, or delete entities.
-          runbook: docs/runbooks/disks.md
+          runbook: docs/runbooks/nodes.md#disks
 
       - alert: GreenroomReplicaDamaged
         expr: greenroom_raft_damaged > 0 or increase(greenroom_raft_repairs_total[1h]) > 0
@@ -214,7 +214,7 @@ groups:
         annotations:
           summary: "A file of the log {{ $labels.group }} on {{ $labels.instance }} is or was damaged."
           description: Check the disk. If "greenroom verify" keeps failing, no voter can repair it, so restore a backup.
-          runbook: docs/runbooks/disks.md
+          runbook: docs/runbooks/nodes.md#disks
 
       - alert: GreenroomMessagesParked
         expr: sum by (job, name) (greenroom_entity_parked) > 0
@@ -223,7 +223,7 @@ groups:
         annotations:
           summary: "Messages or timers of the entities {{ $labels.name }} are parked."
           description: Find them with "greenroom parked list", fix the cause, and retry or discard them.
-          runbook: docs/runbooks/messages.md
+          runbook: docs/runbooks/work.md#undelivered-messages
 
       - alert: GreenroomBacklogOld
         expr: max by (job, name) (greenroom_entity_backlog_age_seconds) > 300
@@ -233,7 +233,7 @@ groups:
         annotations:
           summary: "A message or timer of the entities {{ $labels.name }} has waited for over five minutes."
           description: Its recipient is slow or unavailable. Look for "the recipient of a message is unavailable" in the logs.
-          runbook: docs/runbooks/messages.md
+          runbook: docs/runbooks/work.md#undelivered-messages
 
       # While the table cannot be read, its backlog is unknown, so the failures count too.
       - alert: GreenroomInboxStalled
@@ -246,7 +246,7 @@ groups:
         annotations:
           summary: "A row of the inbox has waited for over five minutes, or its table cannot be read."
           description: Look for "cannot take the rows of the inbox" in the logs, and for parked messages with "greenroom parked list".
-          runbook: docs/runbooks/messages.md
+          runbook: docs/runbooks/work.md#undelivered-messages
 
       # The size of the backlog would not show this: it includes timers, which do not count toward
       # the limit, and one sender is refused at a tenth of the limit.
@@ -257,7 +257,7 @@ groups:
         annotations:
           summary: "The entities {{ $labels.name }} refuse commands, because too many of their messages are undelivered or a disk is full."
           description: Look for parked messages with "greenroom parked list", and for slow recipients.
-          runbook: docs/runbooks/messages.md
+          runbook: docs/runbooks/work.md#undelivered-messages
 
       - alert: GreenroomProjectionFailing
         expr: sum by (job, name) (greenroom_projection_failing_shards) > 0
@@ -267,7 +267,7 @@ groups:
         annotations:
           summary: "The projection {{ $labels.name }} keeps failing."
           description: Its failing shards make no progress. "greenroom projections list" shows the error.
-          runbook: docs/runbooks/projections.md
+          runbook: docs/runbooks/work.md#projections
 
       # Each node is checked alone, so that a pause that has reached only some shards hides less.
       - alert: GreenroomProjectionLagging
@@ -280,7 +280,7 @@ groups:
         annotations:
           summary: "The projection {{ $labels.name }} is over five minutes behind."
           description: Check with "greenroom projections list" whether it is catching up.
-          runbook: docs/runbooks/projections.md
+          runbook: docs/runbooks/work.md#projections
 
       # A rolling upgrade that adds or drops a projection causes this for a while.
       - alert: GreenroomProjectionAbsent
@@ -291,7 +291,7 @@ groups:
         annotations:
           summary: "A projection of the entities {{ $labels.name }} is registered, but some or all nodes do not run it."
           description: Events are kept for it. Start it on each node, or use "greenroom projections remove".
-          runbook: docs/runbooks/projections.md
+          runbook: docs/runbooks/work.md#projections
 
       # Relative to the lifetime, which may be an hour or a year. By default, SPIRE renews a
       # certificate when half of it is left, and cert-manager when a third is left.
@@ -305,7 +305,7 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} has less than 20% of its lifetime left."
           description: Renew it, or look for "failed to reload TLS credentials" in the node's log.
-          runbook: docs/runbooks/certificates.md
+          runbook: docs/runbooks/nodes.md#renewing-certificates
 
       - alert: GreenroomCertificateExpired
         expr: greenroom_certificate_expiry_timestamp_seconds < time()
@@ -314,4 +314,4 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} has expired."
           description: Open connections still work, but the node cannot make new ones or restart.
-          runbook: docs/runbooks/certificates.md
+          runbook: docs/runbooks/nodes.md#renewing-certificates

@@ -22,7 +22,7 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/protocols/cache.md` in the repository.
+//! The guide is `docs/cluster/cache.md` in the repository.
 
 #[doc(inline)]
 pub use greenroom_protocols::cache::{

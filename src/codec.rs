@@ -18,7 +18,7 @@
 //! # Ok::<(), CodecError>(())
 //! ```
 //!
-//! The guide is `docs/actors/codec.md` in the repository.
+//! The guide is `docs/serialization.md` in the repository.
 
 #[doc(inline)]
 pub use greenroom_actor::codec::{CodecError, MAX_DEPTH, Stored, decode, encode};

@@ -21,7 +21,7 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/protocols/consistency.md` in the repository.
+//! The guide is `docs/cluster/logs.md#consistency-levels` in the repository.
 
 #[doc(inline)]
 pub use greenroom_protocols::consistency::{

@@ -25,7 +25,7 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/protocols/crdt.md` in the repository.
+//! The guide is `docs/cluster/crdt.md` in the repository.
 
 #[doc(inline)]
 pub use greenroom_protocols::crdt::{

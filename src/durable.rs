@@ -32,8 +32,8 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/protocols/durable.md` in the repository. It continues in
-//! `docs/protocols/tasks.md`, `docs/protocols/projections.md` and `docs/protocols/events.md`.
+//! The guide is `docs/entities/entities.md` in the repository. It continues in
+//! `docs/entities/tasks.md`, `docs/entities/projections.md` and `docs/entities/events.md`.
 
 #[cfg(feature = "postgres")]
 #[doc(inline)]

@@ -28,7 +28,7 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/protocols/lock.md` in the repository.
+//! The guide is `docs/cluster/election.md#distributed-locks` in the repository.
 
 #[doc(inline)]
 pub use greenroom_protocols::lock::{

@@ -21,7 +21,7 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/protocols/membership.md` in the repository.
+//! The guide is `docs/cluster/membership.md` in the repository.
 
 #[doc(inline)]
 pub use greenroom_protocols::ConfigError;

@@ -19,7 +19,7 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/protocols/paxos.md` in the repository.
+//! The guide is `docs/cluster/paxos.md` in the repository.
 
 #[doc(inline)]
 pub use greenroom_protocols::paxos::{MAX_VALUE_SIZE, PaxosError, PaxosRegister};

@@ -19,7 +19,7 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/protocols/rate_limit.md` in the repository.
+//! The guide is `docs/cluster/rate_limit.md` in the repository.
 
 #[doc(inline)]
 pub use greenroom_protocols::rate_limit::{

@@ -33,7 +33,7 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/protocols/replicated_log.md` in the repository.
+//! The guide is `docs/cluster/logs.md` in the repository.
 
 #[doc(inline)]
 pub use greenroom_protocols::replicated_log::{

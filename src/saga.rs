@@ -35,7 +35,7 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/protocols/saga.md` in the repository.
+//! The guide is `docs/entities/sagas.md` in the repository.
 
 #[cfg(any(feature = "postgres", feature = "testkit"))]
 #[doc(inline)]

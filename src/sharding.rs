@@ -33,7 +33,7 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/protocols/sharding.md` in the repository.
+//! The guide is `docs/cluster/sharding.md` in the repository.
 
 #[doc(inline)]
 pub use greenroom_protocols::sharding::{Hashing, ShardLease, ShardingConfig};

@@ -11,7 +11,7 @@
 //! let system = greenroom::System::builder("shop").trace_messages().build();
 //! ```
 //!
-//! The guide is `docs/actors/trace.md` in the repository.
+//! The guide is `docs/actors/observing.md#distributed-tracing` in the repository.
 
 #[doc(inline)]
 pub use greenroom_actor::trace::{Propagator, TraceParent, Tracer};

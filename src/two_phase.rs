@@ -23,7 +23,7 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/protocols/two_phase.md` in the repository.
+//! The guide is `docs/cluster/two_phase.md` in the repository.
 
 #[cfg(feature = "testkit")]
 #[doc(inline)]

@@ -90,7 +90,7 @@ impl Cluster {
     /// text of up to 1,024 bytes.
     ///
     /// This is [`Node::share_groups`] followed by [`System::group`], so only the first call for a
-    /// message type waits for the other nodes. See `docs/actors/discovery.md`.
+    /// message type waits for the other nodes. See `docs/actors/pools.md`.
     ///
     /// # Errors
     ///

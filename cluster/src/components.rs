@@ -52,7 +52,7 @@ impl Cluster {
     /// Starts this node's replica of the replicated log `name`. Call it on every voter, and on each
     /// other node that uses the log.
     ///
-    /// See `docs/protocols/replicated_log.md`.
+    /// See `docs/cluster/logs.md`.
     ///
     /// A new log has no leader until all voters have called this method, and its requests fail with
     /// `NoLeader` until then. The method waits for them for at most 2 s, and the node is ready
@@ -78,7 +78,7 @@ impl Cluster {
     /// `factory` creates an actor from its key and the lease on its shard, with which it can fence
     /// writes to its own database.
     ///
-    /// See `docs/protocols/sharding.md`.
+    /// See `docs/cluster/sharding.md`.
     ///
     /// The actors run only on the nodes that have started their type, so a type can be added in a
     /// rolling upgrade or confined to some nodes. The others use
@@ -194,7 +194,7 @@ impl Cluster {
     /// majority of the voters is running, or on etcd, until etcd responds. A cluster on etcd needs
     /// `postgres.url` for this method.
     ///
-    /// See `docs/protocols/saga.md` and `docs/cluster/takeover.md`.
+    /// See `docs/entities/sagas.md` and `docs/cluster/two_phase.md#takeover`.
     ///
     /// Like [sharded actors](Self::sharded_actors), the sagas run only on the nodes that have
     /// started them.
@@ -267,7 +267,7 @@ impl Cluster {
     /// `definition`. Nodes that have the same step share its work. The sagas are stored like
     /// [orchestrated ones](Self::sagas), so this waits for a majority of the voters too.
     ///
-    /// See `docs/protocols/saga.md#choreography`.
+    /// See `docs/entities/sagas.md#choreography`.
     ///
     /// # Errors
     ///
@@ -382,7 +382,7 @@ impl Cluster {
     /// the oldest are retired after an hour. A participant that was down for all that time and is
     /// in doubt then needs an operator.
     ///
-    /// See `docs/protocols/two_phase.md`.
+    /// See `docs/cluster/two_phase.md`.
     ///
     /// # Errors
     ///
@@ -437,7 +437,7 @@ impl Cluster {
     /// Recovers `resource` and starts the two-phase commit participant `key` for it, which the
     /// coordinators of all nodes can enlist.
     ///
-    /// See `docs/protocols/two_phase.md`.
+    /// See `docs/cluster/two_phase.md`.
     ///
     /// If the resource is [shared](ResourceManager::is_shared), like a database, call this on any
     /// number of nodes. One is active, and another takes over when it stops, or 5 s after it has
@@ -593,7 +593,7 @@ impl Cluster {
     /// Starts this node's replica of the log `name`, whose reads choose a consistency level. One
     /// session token covers all logs that this method starts, of which there can be 16.
     ///
-    /// See `docs/protocols/consistency.md`.
+    /// See `docs/cluster/logs.md#consistency-levels`.
     ///
     /// The log starts like that of [`log`](Self::log), and they share their names. Their formats
     /// differ, so a log must always be opened with the same method, on all nodes.
@@ -634,7 +634,7 @@ impl Cluster {
     /// Starts this node's part of the Paxos register `name`, in which the cluster chooses one
     /// value. Call it on every voter, and on each other node that proposes or reads the value.
     ///
-    /// See `docs/protocols/paxos.md`.
+    /// See `docs/cluster/paxos.md`.
     ///
     /// The register does not use the replicated logs. With `cluster.expected_voters`, this method
     /// waits until the voters are known, and otherwise it waits for no other node.
@@ -665,7 +665,7 @@ impl Cluster {
     /// [journal](Self::journal), and waits neither for Raft nor for other nodes. A cluster on etcd
     /// needs `postgres.url` for this method.
     ///
-    /// See `docs/protocols/pbft.md`.
+    /// See `docs/cluster/pbft.md`.
     ///
     /// # Errors
     ///
@@ -694,10 +694,10 @@ impl Cluster {
     /// Starts this node's replica of `name`, a map from keys `K` to CRDTs `T`. Start it on every
     /// node, with the same types. It needs no Raft quorum.
     ///
-    /// See `docs/protocols/crdt.md`.
+    /// See `docs/cluster/crdt.md`.
     ///
     /// Unless `config` lists initial nodes, its voters are those of the cluster, or are kept in
-    /// etcd or PostgreSQL: see `docs/protocols/crdt.md#voters`. The values are stored in a
+    /// etcd or PostgreSQL: see `docs/cluster/crdt.md#voters`. The values are stored in a
     /// node-local [journal](Self::journal), if the node can have one.
     ///
     /// # Errors
@@ -724,7 +724,7 @@ impl Cluster {
     /// from the source of truth. Call it on every node that uses the cache. It waits neither for
     /// other nodes nor for Raft.
     ///
-    /// See `docs/protocols/cache.md`.
+    /// See `docs/cluster/cache.md`.
     ///
     /// Each load calls a clone of `loader`, which can therefore own a client or an `Arc`.
     ///
@@ -756,7 +756,7 @@ impl Cluster {
     /// Starts this node's part in the cluster-wide rate limit `name`. Add it to a pipeline with
     /// `.leased_rate_limit(limiter.local())`.
     ///
-    /// See `docs/protocols/rate_limit.md`.
+    /// See `docs/cluster/rate_limit.md`.
     ///
     /// It uses only the membership, so it neither waits for other nodes nor needs a quorum.
     ///

@@ -21,7 +21,7 @@ impl Cluster {
     /// `factory` creates the part of an entity that is not stored. A cluster on etcd needs
     /// `postgres.url` for this method.
     ///
-    /// See `docs/protocols/durable.md`.
+    /// See `docs/entities/entities.md`.
     ///
     /// The entities run only on the nodes that have started their type. The others use
     /// [`durable_client`](Self::durable_client). Waits until a majority of the voters is running,
@@ -93,7 +93,7 @@ impl Cluster {
     /// It returns once the table and the SQL function `greenroom_send` exist. The first cluster
     /// that starts an inbox in PostgreSQL becomes its owner, and no other takes its rows.
     ///
-    /// See `docs/protocols/sqlx.md`.
+    /// See `docs/entities/inbox.md`.
     ///
     /// # Errors
     ///
@@ -168,7 +168,7 @@ impl Cluster {
     /// Runs a projection for the shards that this node owns. Call it on each node that hosts the
     /// entities, after [`durable`](Self::durable).
     ///
-    /// See `docs/protocols/projections.md`.
+    /// See `docs/entities/projections.md`.
     ///
     /// # Errors
     ///

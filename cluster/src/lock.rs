@@ -11,7 +11,7 @@ use crate::error::ClusterError;
 
 /// A handle to a distributed lock, created by [`Cluster::lock`]. Cheap to clone.
 ///
-/// See `docs/protocols/lock.md`.
+/// See `docs/cluster/election.md#distributed-locks`.
 #[derive(Debug, Clone)]
 pub struct Lock {
     log: ReplicatedLog<Locks>,

@@ -20,7 +20,7 @@ pub type AttemptFuture = BoxFuture<'static, Result<Result<Vec<u8>, CodecError>, 
 
 /// A task, as its attempts and the handler of its outcome see it.
 ///
-/// See `docs/protocols/tasks.md`.
+/// See `docs/entities/tasks.md`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(alias = "activity")]
 #[non_exhaustive]
@@ -80,7 +80,7 @@ impl Task {
 /// It is not a `Result`, because there are two ways to have no result. Only after one of them is it
 /// safe to start the work again.
 ///
-/// See `docs/protocols/tasks.md#outcomes`.
+/// See `docs/entities/tasks.md#outcomes`.
 ///
 /// # Examples
 ///
@@ -236,7 +236,7 @@ impl TaskKind {
 
 /// An error from one attempt of a task or of a step of a [saga](crate::saga).
 ///
-/// See `docs/protocols/tasks.md`.
+/// See `docs/entities/tasks.md`.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum StepError {

@@ -82,7 +82,7 @@ impl DurableConfig {
     /// states, as far as the node's memory budget allows, and the part of them that is not stored
     /// is created again for their next command. A small budget lowers this limit. Default: 2,048.
     ///
-    /// See `docs/protocols/overload.md#memory`.
+    /// See `docs/capacity.md#memory`.
     pub const fn max_active(mut self, count: usize) -> Self {
         self.max_active = count;
         self
@@ -98,7 +98,7 @@ impl DurableConfig {
     /// Sets the number of events between two snapshots. Default: 100, and more for a large state,
     /// whose next snapshot waits until the events since the last one take as much space as that.
     ///
-    /// See `docs/protocols/events.md#how-it-works`.
+    /// See `docs/entities/events.md#how-it-works`.
     pub const fn snapshot_interval(mut self, count: u64) -> Self {
         self.snapshot_interval = Some(count);
         self
@@ -108,7 +108,7 @@ impl DurableConfig {
     /// until all projections have handled them. With a retention, a state cannot be rebuilt.
     /// Default: `None`, or forever.
     ///
-    /// See `docs/protocols/events.md#history` and `docs/protocols/events.md#rebuilding-a-state`.
+    /// See `docs/entities/events.md#history` and `docs/entities/events.md#rebuilding-a-state`.
     pub fn event_retention(mut self, duration: impl Into<Option<Duration>>) -> Self {
         self.event_retention = duration.into();
         self
@@ -154,7 +154,7 @@ impl DurableConfig {
     /// Sets the most pending tasks of one entity, which keeps their names in memory. Beyond that, a
     /// call that starts one is refused as overloaded, and other commands wait. Default: 1,000.
     ///
-    /// See `docs/protocols/tasks.md`.
+    /// See `docs/entities/tasks.md`.
     pub const fn max_tasks(mut self, count: usize) -> Self {
         self.max_tasks = count;
         self

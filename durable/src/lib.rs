@@ -8,7 +8,7 @@
 //! - [`backup`]: online backups, and disaster recovery from a backup or from one surviving node.
 //! - [`inspect`]: a node's view of its protocols, for operators and dashboards.
 //!
-//! The guide is `docs/protocols/durable.md` in the repository.
+//! The guide is `docs/entities/entities.md` in the repository.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]

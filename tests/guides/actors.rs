@@ -1,19 +1,7 @@
 //! The pages of `docs/actors`.
 
-#[doc = include_str!("../../docs/actors/blocking.md")]
-mod blocking {}
-
-#[doc = include_str!("../../docs/actors/codec.md")]
-mod codec {}
-
-#[doc = include_str!("../../docs/actors/coming_from.md")]
-mod coming_from {}
-
 #[doc = include_str!("../../docs/actors/context.md")]
 mod context {}
-
-#[doc = include_str!("../../docs/actors/discovery.md")]
-mod discovery {}
 
 #[doc = include_str!("../../docs/actors/first_actor.md")]
 mod first_actor {}
@@ -21,17 +9,8 @@ mod first_actor {}
 #[doc = include_str!("../../docs/actors/guarded.md")]
 mod guarded {}
 
-#[doc = include_str!("../../docs/actors/http_service.md")]
-mod http_service {}
-
-#[doc = include_str!("../../docs/actors/index.md")]
-mod index {}
-
 #[doc = include_str!("../../docs/actors/macro.md")]
-mod actor_macro {}
-
-#[doc = include_str!("../../docs/actors/mailboxes.md")]
-mod mailboxes {}
+mod macro {}
 
 #[doc = include_str!("../../docs/actors/messages.md")]
 mod messages {}
@@ -39,14 +18,14 @@ mod messages {}
 #[doc = include_str!("../../docs/actors/observing.md")]
 mod observing {}
 
+#[doc = include_str!("../../docs/actors/pools.md")]
+mod pools {}
+
 #[doc = include_str!("../../docs/actors/recipes.md")]
 mod recipes {}
 
 #[doc = include_str!("../../docs/actors/remote.md")]
 mod remote {}
-
-#[doc = include_str!("../../docs/actors/remote_stream.md")]
-mod remote_stream {}
 
 #[doc = include_str!("../../docs/actors/shutdown.md")]
 mod shutdown {}
@@ -56,9 +35,6 @@ mod supervision {}
 
 #[doc = include_str!("../../docs/actors/testing.md")]
 mod testing {}
-
-#[doc = include_str!("../../docs/actors/trace.md")]
-mod trace {}
 
 // The example in the API reference of `#[actor]`, whose crate cannot depend on `greenroom`.
 #[doc = include_str!("../../actor/macros/src/actor_example.md")]

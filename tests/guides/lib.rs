@@ -3,6 +3,10 @@
 #[cfg(doctest)]
 mod actors;
 #[cfg(doctest)]
+mod cluster;
+#[cfg(doctest)]
+mod entities;
+#[cfg(doctest)]
 mod others;
 #[cfg(doctest)]
 mod reference {

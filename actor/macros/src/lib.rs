@@ -123,14 +123,14 @@ pub fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
 /// A handler takes `&self` or `&mut self`, owned arguments and optionally the `EntityContext`, and
 /// can be async. It returns its reply. If the return type is spelled `ActorResult`,
 /// `Result<T, Failure>` or `anyhow::Result<T>`, an error fails the command instead of being the
-/// reply. The guide, `docs/protocols/durable.md` in the repository, has examples.
+/// reply. The guide, `docs/entities/entities.md` in the repository, has examples.
 ///
 /// A `#[task]` method is an `async fn` that takes `&self`, owned arguments and optionally a final
 /// `Task`, and returns `Result<T, StepError>`. It runs outside the mailbox and is retried.
 /// `CartTasks` has a method that starts each task, and `CartOutcomes` has one for each handler with
 /// an argument of the type `TaskOutcome<T>`: `ctx.run().charge(5).then().charged()`.
 /// The arguments of `#[task]` are `attempt_timeout`, `max_attempts`, `backoff`, `max_concurrent`,
-/// `key` and `max_per_key`. `docs/protocols/tasks.md` has their meanings and defaults.
+/// `key` and `max_per_key`. `docs/entities/tasks.md` has their meanings and defaults.
 ///
 /// # Renames
 ///

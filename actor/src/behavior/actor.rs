@@ -187,7 +187,7 @@ pub trait Actor: Sized + Send + 'static {
     /// The first hook runs after [`stopped`](Self::stopped), whose reason is then
     /// [`Moved`](StopReason::Moved). The second one runs on a new instance, before
     /// [`started`](Self::started). If the state is lost instead, the actor's watchers get
-    /// [`Signal::StateLost`]. The guide is `docs/protocols/sharding.md` in the repository.
+    /// [`Signal::StateLost`]. The guide is `docs/cluster/sharding.md` in the repository.
     ///
     /// ```
     /// use greenroom::prelude::*;

@@ -1,6 +1,6 @@
 //! Serialization of user values that are stored, replicated or sent to another node.
 //!
-//! The guide is `docs/actors/codec.md` in the repository.
+//! The guide is `docs/serialization.md` in the repository.
 
 // The mapping from serde to CBOR is our own, because it is a stored format, and because
 // minicbor-serde 0.7 cannot read back some values: a JSON `null` becomes `[]`, as with cbor4ii 1.2,

@@ -1,6 +1,6 @@
 //! Distributed tracing: a span for each message, connected to the span that caused it.
 //!
-//! The guide is `docs/actors/trace.md` in the repository.
+//! The guide is `docs/actors/observing.md#distributed-tracing` in the repository.
 
 #[cfg(feature = "opentelemetry")]
 mod opentelemetry;

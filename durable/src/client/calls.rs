@@ -241,7 +241,7 @@ impl<R> Call<R> {
     /// the same entity within the [retention](crate::DurableConfig::request_retention)
     /// gets that reply and has no effect. Another command with that ID fails with
     /// [`CommandError::Conflict`]. The command and the reply count toward the size of the commit.
-    /// See `docs/protocols/durable.md#limits`.
+    /// See `docs/entities/entities.md#limits`.
     ///
     /// A repeat is compared with the stored command after both are decoded, so it is still
     /// recognized after a change of the schema. If the stored one cannot be decoded, as after some

@@ -42,7 +42,7 @@ impl<E: DurableEntity> DurableEntities<E> {
     ///
     /// It includes the events of all commands that have replied, and does not activate the entity.
     /// Numbers are missing where the retention has deleted events, and at a restore. See
-    /// `docs/protocols/events.md#history`.
+    /// `docs/entities/events.md#history`.
     ///
     /// # Errors
     ///

@@ -48,7 +48,7 @@ pub struct EntityInfo<Record> {
 
 /// A timer in an [`EntityInfo`].
 ///
-/// See `docs/protocols/durable.md#timers`.
+/// See `docs/entities/entities.md#timers`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TimerInfo<Record> {
@@ -113,7 +113,7 @@ impl EntityRuntime {
     /// owns it. Its timers and tasks stay. Subscribers that are waiting for a change get the new
     /// state.
     ///
-    /// See `docs/protocols/events.md#rebuilding-a-state`.
+    /// See `docs/entities/events.md#rebuilding-a-state`.
     ///
     /// # Errors
     ///
@@ -130,7 +130,7 @@ impl EntityRuntime {
 
     /// Deletes the entity `key` as its handlers could, even if it cannot be loaded.
     ///
-    /// See `docs/protocols/durable.md#deletion`.
+    /// See `docs/entities/entities.md#deletion`.
     ///
     /// # Errors
     ///

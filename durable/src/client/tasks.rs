@@ -22,7 +22,7 @@ use crate::wire::{DEFAULT_TIMEOUT, Message, Messages, Refusal, Request, TaskActi
 
 /// A task in the store. Times are in milliseconds since the Unix epoch.
 ///
-/// See `docs/protocols/tasks.md`.
+/// See `docs/entities/tasks.md`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TaskInfo {

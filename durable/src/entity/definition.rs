@@ -95,7 +95,7 @@ pub trait DurableEntity: Sized + Send + 'static {
     ///
     /// Returns [`state.unsupported()`](Stored::unsupported) by default. After that error, the state
     /// is rebuilt from the events. After any other, or without a complete history, the entity
-    /// cannot be loaded. See `docs/protocols/events.md#rebuilding-a-state`.
+    /// cannot be loaded. See `docs/entities/events.md#rebuilding-a-state`.
     fn migrate_state(state: Stored<'_>) -> Result<Self::State, CodecError> {
         state.unsupported()
     }

@@ -36,7 +36,7 @@ pub(super) type Handler<T> =
     dyn Fn(T, &Item, u64) -> Result<BoxFuture<'static, ActorResult>, CodecError> + Send + Sync;
 
 /// A handler for all events of the entity type `E`, such as one that builds a read model. See
-/// `docs/protocols/projections.md` for an example and the guarantees.
+/// `docs/entities/projections.md` for an example and the guarantees.
 ///
 /// If `E` has no events, the handler gets the latest [state](Change::State) of each entity, like a
 /// projection of durable state in Akka.
@@ -90,11 +90,11 @@ pub enum Change<Event, State = !> {
     /// Earlier states and deletions may be skipped. Only an at-least-once projection can get the
     /// same revision again.
     ///
-    /// See `docs/protocols/projections.md#projections-of-states`.
+    /// See `docs/entities/projections.md#projections-of-states`.
     State(State),
     /// It was deleted. Later events belong to a new entity.
     ///
-    /// See `docs/protocols/durable.md#deletion`.
+    /// See `docs/entities/entities.md#deletion`.
     Deleted,
 }
 
@@ -168,7 +168,7 @@ impl<E: DurableEntity> Projection<E> {
     /// The handler can run again for an item, so it must have no other effects.
     ///
     /// If a message fails, it is retried and parked, and holds up the later items of its shard. See
-    /// `docs/protocols/durable.md#messages` for that, and `docs/protocols/projections.md` for an
+    /// `docs/entities/entities.md#messages` for that, and `docs/entities/projections.md` for an
     /// example.
     pub fn to_entities(
         name: &str,

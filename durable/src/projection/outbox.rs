@@ -56,7 +56,7 @@ impl Outbox {
     /// Adds a message for the entity `key` of type `T`. Call the method of the recipient's handler
     /// on the result: `outbox.send::<Total>(&item).add(5)`.
     ///
-    /// See `docs/protocols/durable.md#messages`.
+    /// See `docs/entities/entities.md#messages`.
     pub fn send<T: DurableEntity>(
         &self,
         key: &(impl ToOwned<Owned = T::Key> + ?Sized),

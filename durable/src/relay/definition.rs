@@ -32,7 +32,7 @@ const DEFAULT_RETENTION: Duration = Duration::from_hours(7 * 24);
 /// `Cluster::inbox`.
 ///
 /// This is the transactional outbox pattern, seen from the receiving side. See
-/// `docs/protocols/sqlx.md` for an example and the guarantees.
+/// `docs/entities/inbox.md` for an example and the guarantees.
 #[must_use = "an inbox does nothing until it is started"]
 pub struct Inbox {
     table: Box<dyn InboxTable>,

@@ -86,7 +86,7 @@ impl EntityRuntime {
     /// Like [`new`](Self::new), with the `bytes` that states, calls, writes and the store may keep
     /// in memory.
     ///
-    /// See `docs/protocols/overload.md#memory`.
+    /// See `docs/capacity.md#memory`.
     ///
     /// # Panics
     ///

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 /// [`target_wait`](Self::target_wait) or its deadline, and otherwise after waiting for
 /// [`max_wait`](Self::max_wait). It has then sent nothing.
 ///
-/// See `docs/protocols/saga.md#overload`.
+/// See `docs/entities/sagas.md#overload`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 #[non_exhaustive]
@@ -75,7 +75,7 @@ impl AdmissionConfig {
 
 /// The state of the admission control of sagas on one node.
 ///
-/// See `docs/protocols/saga.md#overload`.
+/// See `docs/entities/sagas.md#overload`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct AdmissionInfo {

@@ -327,7 +327,7 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     /// A compatible change needs no new version, and a repeated start or signal is still recognized
     /// after it.
     ///
-    /// See `docs/protocols/saga.md#changing-inputs-and-results`.
+    /// See `docs/entities/sagas.md#changing-inputs-and-results`.
     pub fn version(
         mut self,
         version: u32,
@@ -420,7 +420,7 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     /// Each attempt calls a clone of its closure, which can therefore own a client or an `Arc`.
     ///
     /// `compensate` reverses the step. It can also be called for a step that never took effect, so
-    /// the receiver must follow the rules in `docs/protocols/saga.md#steps-on-other-services`. For
+    /// the receiver must follow the rules in `docs/entities/sagas.md#steps-on-other-services`. For
     /// a step on a durable entity, use [`compensatable_on`](Self::compensatable_on).
     pub fn compensatable<'a, R, F, U>(
         self,
@@ -489,7 +489,7 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
 
     /// Adds a step that sleeps for `duration` once all `dependencies` have completed.
     ///
-    /// See `docs/protocols/saga.md#waiting`.
+    /// See `docs/entities/sagas.md#waiting`.
     pub fn sleep<'a>(
         self,
         name: &str,
@@ -504,7 +504,7 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     /// arrived `timeout` after all `dependencies` have completed, the saga is compensated. So the
     /// step must come before the pivot and the retriable steps.
     ///
-    /// See `docs/protocols/saga.md#waiting`.
+    /// See `docs/entities/sagas.md#waiting`.
     pub fn wait_for<'a, T: Serialize + DeserializeOwned + 'static>(
         self,
         signal: SagaSignal<T>,

@@ -41,7 +41,7 @@ impl From<CommandError> for StepError {
 
 /// Lets the command of a step on an entity be a plain call.
 ///
-/// See `docs/protocols/saga.md#steps-on-entities`.
+/// See `docs/entities/sagas.md#steps-on-entities`.
 impl<R> From<Call<R>> for Result<Call<R>, StepError> {
     fn from(call: Call<R>) -> Self {
         Ok(call)
@@ -50,7 +50,7 @@ impl<R> From<Call<R>> for Result<Call<R>, StepError> {
 
 impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     /// Adds a [compensatable](Self::compensatable) step that calls one of `entities`. See
-    /// `docs/protocols/saga.md#steps-on-entities` for an example and the guarantees.
+    /// `docs/entities/sagas.md#steps-on-entities` for an example and the guarantees.
     ///
     /// `key` selects the entity, and must return the same key for each attempt. `execute` and
     /// `compensate` return a [`Call`] to the entity that they get, or a `Result` of one. An `Err`

@@ -44,7 +44,7 @@ pub enum Aborted {
 pub enum SagaError {
     /// There is no saga with this ID, or it is no longer retained.
     ///
-    /// See `docs/protocols/saga.md#retention`.
+    /// See `docs/entities/sagas.md#retention`.
     #[error("there is no saga {0:?}; it has not been started, or is no longer retained")]
     NotFound(String),
     /// A saga with this ID already exists. It has a different input, or one that this release
@@ -95,7 +95,7 @@ pub enum SagaError {
     /// The cluster has more sagas than it can finish, or its disks are nearly full. The request had
     /// no effect.
     ///
-    /// See `docs/protocols/saga.md#overload`.
+    /// See `docs/entities/sagas.md#overload`.
     #[error("the request was refused because of overload; retry after {retry_after:.1?}")]
     Overloaded {
         /// The time to wait before repeating the call.

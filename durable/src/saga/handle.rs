@@ -46,7 +46,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// whose result has type `O`. Cheap to clone.
 ///
 /// Each saga runs on one node at a time, and on another one if that fails or leaves. All methods
-/// work on any node. The guide `docs/protocols/saga.md` has an example, and lists the guarantees.
+/// work on any node. The guide `docs/entities/sagas.md` has an example, and lists the guarantees.
 ///
 /// After such a takeover, attempts that were in flight are repeated with the same idempotency keys.
 /// Failing steps keep their counts and delays, and a stuck compensation gets one more attempt.
@@ -86,8 +86,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static, O> Sagas<I, O> {
     /// Returns [`SagaError::Overloaded`] if the call is not admitted, [`SagaError::DuplicateId`] if
     /// `id` was used with a different input, and [`SagaError::Input`] if `id` exceeds 1 KiB,
     /// `input` is too large or the saga's node cannot decode it. Otherwise, it fails like
-    /// [`cancel`](Self::cancel). See `docs/protocols/saga.md#overload` and
-    /// `docs/protocols/saga.md#limits`.
+    /// [`cancel`](Self::cancel). See `docs/entities/sagas.md#overload` and
+    /// `docs/entities/sagas.md#limits`.
     ///
     /// # Cancel safety
     ///
@@ -106,7 +106,7 @@ where
     /// [Starts](Self::start) the saga `id` and waits for its [result](Self::result). Repeating the
     /// call on any node waits for the same saga, for as long as that is retained.
     ///
-    /// See `docs/protocols/saga.md#retention`.
+    /// See `docs/entities/sagas.md#retention`.
     ///
     /// # Errors
     ///
@@ -265,7 +265,7 @@ impl<I, O> Sagas<I, O> {
     /// Returns the history of the saga `id`, or `None` if there is no such saga, or the history is
     /// no longer retained.
     ///
-    /// See `docs/protocols/saga.md#retention`.
+    /// See `docs/entities/sagas.md#retention`.
     ///
     /// # Errors
     ///
@@ -441,7 +441,7 @@ impl<I, O> Sagas<I, O> {
     /// Changes the admission control of this handle and its clones. Calls that are queued or
     /// running continue. With several databases, `config` applies to each.
     ///
-    /// See `docs/protocols/saga.md#overload`.
+    /// See `docs/entities/sagas.md#overload`.
     ///
     /// # Errors
     ///
@@ -453,7 +453,7 @@ impl<I, O> Sagas<I, O> {
 
     /// Returns the state of the admission control, summed over the databases.
     ///
-    /// See `docs/protocols/saga.md#overload`.
+    /// See `docs/entities/sagas.md#overload`.
     #[must_use]
     pub fn admission(&self) -> AdmissionInfo {
         let infos = || {

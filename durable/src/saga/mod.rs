@@ -1,7 +1,7 @@
 //! Sagas: crash-safe multi-step transactions with compensation, by orchestration or choreography.
 //!
 //! `greenroom::saga` re-exports the stable items, and has an overview and an example. The guide is
-//! `docs/protocols/saga.md` in the repository.
+//! `docs/entities/sagas.md` in the repository.
 
 mod admission;
 mod admission_config;

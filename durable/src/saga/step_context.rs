@@ -169,8 +169,8 @@ impl<I> StepContext<I> {
     ///
     /// The step's compensation gets the same key. An actor passes it to an
     /// [`IdempotencyTable`](super::IdempotencyTable), and another service stores its text. A step
-    /// on an entity does not need it. See `docs/protocols/saga.md#steps-on-other-services` and
-    /// `docs/protocols/saga.md#steps-on-entities`.
+    /// on an entity does not need it. See `docs/entities/sagas.md#steps-on-other-services` and
+    /// `docs/entities/sagas.md#steps-on-entities`.
     #[must_use]
     pub fn idempotency_key(&self) -> &IdempotencyKey {
         &self.key
@@ -188,7 +188,7 @@ impl<I> StepContext<I> {
     /// # Panics
     ///
     /// Panics if `keyspace` is below 16 or is 255; those keyspaces are reserved. Also panics in a
-    /// choreography, which has no such store. See `docs/protocols/saga.md#choreography`.
+    /// choreography, which has no such store. See `docs/entities/sagas.md#choreography`.
     pub fn persist_with_step(&self, keyspace: u8, index: u64, record: Vec<u8>) {
         assert!(
             self.step.is_some(),

@@ -36,7 +36,7 @@ pub(super) const MEMORY_SIZE: usize = 2 * (2 * BUFFER_SIZE + CACHE_SIZE as usize
 /// The replicated state machine behind [`ReplicatedEntityStore`](super::ReplicatedEntityStore). A
 /// replica keeps the records on disk.
 ///
-/// See `docs/protocols/replicated_log.md#states-on-disk`.
+/// See `docs/cluster/logs.md#states-on-disk`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct EntityStoreState {
     types: BTreeMap<String, StoredType>,

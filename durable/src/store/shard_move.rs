@@ -54,7 +54,7 @@ pub enum MoveStep {
 /// Give both the cluster's [schema](Postgres::schema).
 ///
 /// The other shards keep serving. Those that move are unavailable until their nodes have restarted
-/// with the new list. The guide `docs/protocols/postgres.md#moving-shards` describes the procedure.
+/// with the new list. The guide `docs/cluster/postgres.md#moving-shards` describes the procedure.
 ///
 /// It copies pages of up to 1,000 rows or about 4 MiB.
 ///

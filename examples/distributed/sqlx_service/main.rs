@@ -13,7 +13,7 @@
 //! ```
 //!
 //! For another server, pass `--postgres URL`. Further processes with the same URL and another
-//! `--listen` form a cluster with the first. The guide is `docs/protocols/sqlx.md`.
+//! `--listen` form a cluster with the first. The guide is `docs/entities/inbox.md`.
 //!
 //! A copy needs `greenroom` with the features `cluster` and `postgres`, `sqlx` with `postgres` and
 //! `runtime-tokio`, `tokio` with `macros` and `rt-multi-thread`, `clap` and `serde` with `derive`,

@@ -8,7 +8,7 @@
 //! [`for_seeds`] runs a scenario with a range of seeds and reports the seed that fails.
 //! [`for_schedules`] also injects faults, and shrinks a failing schedule to the faults that matter.
 //! [`check`] has checkers for linearizability and other properties. The guide
-//! `docs/protocols/simulator.md` in the repository walks through finding a bug in a state machine.
+//! `docs/simulator.md` in the repository walks through finding a bug in a state machine.
 //!
 //! # Examples
 //!

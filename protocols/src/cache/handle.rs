@@ -35,7 +35,7 @@ const VERSION: u32 = 1;
 type DriverRef = ActorRef<DriverMsg<CacheHost>>;
 
 /// A handle to a distributed cache with keys `K` and values `V`. Cheap to clone. The cache runs
-/// until its system shuts down. The guide `docs/protocols/cache.md` has an example and the
+/// until its system shuts down. The guide `docs/cluster/cache.md` has an example and the
 /// guarantees.
 pub struct DistributedCache<K, V> {
     shared: Arc<Shared>,

@@ -1,7 +1,7 @@
 //! A distributed read-through cache with replication, invalidation and bounded staleness.
 //!
 //! `greenroom::cache` re-exports the stable items, and has an overview and an example. The guide is
-//! `docs/protocols/cache.md` in the repository.
+//! `docs/cluster/cache.md` in the repository.
 
 mod batcher;
 mod error;

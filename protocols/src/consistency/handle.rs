@@ -20,7 +20,7 @@ use crate::statistics::{Sample, Statistics, samples};
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The guarantee of a read, from the strongest to the weakest. The guide
-/// `docs/protocols/consistency.md#levels` compares them.
+/// `docs/cluster/logs.md#levels` compares them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Consistency {

@@ -1,7 +1,7 @@
 //! Reads of replicated logs at four consistency levels, with session tokens.
 //!
 //! `greenroom::consistency` re-exports the stable items, and has an overview and an example. The
-//! guide is `docs/protocols/consistency.md` in the repository.
+//! guide is `docs/cluster/logs.md#consistency-levels` in the repository.
 
 mod error;
 mod frontier;

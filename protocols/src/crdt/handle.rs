@@ -21,7 +21,7 @@ use crate::membership::Membership;
 use crate::statistics::{Sample, Statistics};
 
 /// A map from keys `K` to CRDTs `T` that is replicated to every node. Cheap to clone. It runs until
-/// its system shuts down. See the guide `docs/protocols/crdt.md` for an example and the guarantees.
+/// its system shuts down. See the guide `docs/cluster/crdt.md` for an example and the guarantees.
 #[doc(alias = "DistributedData")]
 pub struct Replicator<K: Data + Ord, T: Crdt> {
     inner: AnyReplicator,
@@ -167,7 +167,7 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
 
     /// Declares that `node` is gone for good, so that quorums and pruning no longer wait for it.
     /// The removal is replicated. It does nothing if `node` is this node or is unknown. See
-    /// `docs/protocols/crdt.md#pruning` and `docs/protocols/crdt.md#voters`.
+    /// `docs/cluster/crdt.md#pruning` and `docs/cluster/crdt.md#voters`.
     ///
     /// Except on etcd, a removed voter is still a voter until it is replaced. A removal is
     /// forgotten after `prune_after`. From then on, a node that starts with the removed node among
@@ -223,7 +223,7 @@ pub trait ReplicatorExt: Sized {
     /// Like [`start`](Self::start), but takes the voters from `voters`. It does not wait until they
     /// are known.
     ///
-    /// See `docs/protocols/crdt.md#voters`.
+    /// See `docs/cluster/crdt.md#voters`.
     ///
     /// # Errors
     ///

@@ -1,7 +1,7 @@
 //! Conflict-free replicated data types (CRDTs), which every node can update without coordination.
 //!
 //! `greenroom::crdt` re-exports the stable items, and has an overview and an example. The guide is
-//! `docs/protocols/crdt.md` in the repository.
+//! `docs/cluster/crdt.md` in the repository.
 
 mod any_replicator;
 mod any_value;

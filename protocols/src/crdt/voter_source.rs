@@ -10,7 +10,7 @@ use greenroom_machine::NodeName;
 /// [`start_with_voters`](super::ReplicatorExt::start_with_voters). All nodes must agree on the
 /// voters, so they cannot come from the membership.
 ///
-/// See `docs/protocols/crdt.md#voters`.
+/// See `docs/cluster/crdt.md#voters`.
 pub trait VoterSource: Send + Sync + 'static {
     /// Waits until at least one voter is known, and returns the voters or the reason why it cannot.
     /// It is called before each request that needs other nodes, and is cancelled after
@@ -20,7 +20,7 @@ pub trait VoterSource: Send + Sync + 'static {
     /// Returns whether `node`, which has left the cluster gracefully, is expected to return.
     /// Otherwise it is removed. Default: `false`.
     ///
-    /// See `docs/protocols/crdt.md#pruning`.
+    /// See `docs/cluster/crdt.md#pruning`.
     fn expects_back(&self, node: &NodeName) -> bool {
         let _ = node;
         false

@@ -21,7 +21,7 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/protocols/journal.md` in the repository.
+//! The guide is `docs/cluster/logs.md#journals` in the repository.
 
 pub(crate) mod barrier;
 mod checkpointed_log;

@@ -146,7 +146,7 @@ pub trait Storage: Send + 'static {
     /// uses. Replicas create it, and keep large states there. Default: `None`, so that each
     /// snapshot is copied into the journal.
     ///
-    /// See `docs/protocols/replicated_log.md#states-on-disk`.
+    /// See `docs/cluster/logs.md#states-on-disk`.
     fn directory(&self) -> Option<PathBuf> {
         None
     }

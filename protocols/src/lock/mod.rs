@@ -1,7 +1,7 @@
 //! Distributed locks with leases and fencing tokens.
 //!
 //! `greenroom::lock` re-exports the stable items, and has an overview and an example. The guide is
-//! `docs/protocols/lock.md` in the repository.
+//! `docs/cluster/election.md#distributed-locks` in the repository.
 //!
 //! # Design
 //!

@@ -1,7 +1,7 @@
 //! Cluster membership and failure detection by SWIM gossip.
 //!
 //! `greenroom::membership` re-exports the stable items, and has an overview and an example. The
-//! guide is `docs/protocols/membership.md` in the repository.
+//! guide is `docs/cluster/membership.md` in the repository.
 
 mod builder;
 mod event_relay;
@@ -61,7 +61,7 @@ pub struct NotAMember;
 /// [leaves](Self::leave) or its system shuts down.
 ///
 /// When gossip declares a member down, the remoting layer marks it down too: references to its
-/// actors terminate, and their watchers are notified. The guide `docs/protocols/membership.md` has
+/// actors terminate, and their watchers are notified. The guide `docs/cluster/membership.md` has
 /// an example.
 ///
 /// If two nodes have the same name, the second one is rejected and fails, and no event is reported.

@@ -34,7 +34,7 @@ pub const MAX_VALUE_SIZE: usize = 64 << 10;
 const VERSION: u32 = 1;
 
 /// A handle to this node's part of a write-once register with a value of type `V`. Cheap to clone.
-/// The register runs until its system shuts down. The guide `docs/protocols/paxos.md` has an
+/// The register runs until its system shuts down. The guide `docs/cluster/paxos.md` has an
 /// example.
 pub struct PaxosRegister<V> {
     driver: ActorRef<DriverMsg<PaxosHost>>,

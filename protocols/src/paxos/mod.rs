@@ -1,7 +1,7 @@
 //! A write-once register: consensus on one value by single-decree Paxos.
 //!
 //! `greenroom::paxos` re-exports the stable items, and has an overview and an example. The guide is
-//! `docs/protocols/paxos.md` in the repository.
+//! `docs/cluster/paxos.md` in the repository.
 
 mod error;
 mod handle;

@@ -38,7 +38,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// A handle to this node's member of a PBFT group. Cheap to clone. The member runs until its system
 /// shuts down.
 ///
-/// See `docs/protocols/pbft.md`.
+/// See `docs/cluster/pbft.md`.
 pub struct Pbft<A: StateMachine> {
     actor: ActorRef<DriverMsg<MemberHost>>,
     counters: Arc<Counters>,

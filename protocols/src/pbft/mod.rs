@@ -1,7 +1,7 @@
 //! State machine replication that tolerates Byzantine faults, with PBFT.
 //!
 //! `greenroom::pbft` re-exports the stable items, and has an overview and an example. The guide is
-//! `docs/protocols/pbft.md` in the repository.
+//! `docs/cluster/pbft.md` in the repository.
 
 mod config;
 mod error;

@@ -46,7 +46,7 @@ pub const OWNERS_SCHEMA_SQL: &str = "
         format smallint DEFAULT 3, PRIMARY KEY (name, format)
     )";
 
-/// The address, credentials and TLS settings of a database. The guide `docs/protocols/postgres.md`
+/// The address, credentials and TLS settings of a database. The guide `docs/cluster/postgres.md#postgresql-connections`
 /// has an example.
 #[derive(Clone)]
 pub struct Postgres {
@@ -269,7 +269,7 @@ impl Postgres {
     ///
     /// An error, or a password that the server refuses, counts as an outage. The call is cancelled
     /// after twice the `connect_timeout`, which is 10 s by default. See
-    /// `docs/protocols/postgres.md#outages`.
+    /// `docs/cluster/postgres.md#outages`.
     ///
     /// ```
     /// # use greenroom::postgres::{Postgres, PostgresError};

@@ -21,7 +21,7 @@ use crate::membership::{Membership, NotAMember, local_member_id, member_names};
 use crate::statistics::{Sample, Statistics, samples};
 
 /// A handle to this node's part in a cluster-wide rate limit. Cheap to clone. The limiter runs
-/// until its system shuts down, even without a handle. The guide `docs/protocols/rate_limit.md` has
+/// until its system shuts down, even without a handle. The guide `docs/cluster/rate_limit.md` has
 /// an example.
 #[derive(Clone)]
 pub struct GlobalRateLimiter {

@@ -1,7 +1,7 @@
 //! A rate limit for a whole cluster, as a policy of a resilience pipeline.
 //!
 //! `greenroom::rate_limit` re-exports the stable items, and has an overview and an example. The
-//! guide is `docs/protocols/rate_limit.md` in the repository.
+//! guide is `docs/cluster/rate_limit.md` in the repository.
 
 mod host;
 mod limiter;

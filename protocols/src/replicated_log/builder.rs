@@ -192,7 +192,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
     /// the size of that snapshot. It takes one later if the state is large: after no fewer commands
     /// than one for each 4 KiB by which the last snapshot exceeds 4 MiB, up to 262,144. The files
     /// that a snapshot links do not count, and 12 MiB of commands then suffice. See
-    /// `docs/protocols/replicated_log.md#states-on-disk`.
+    /// `docs/cluster/logs.md#states-on-disk`.
     pub fn snapshot_every(mut self, commands: u64) -> Self {
         self.options.snapshot_every = commands.max(1);
         self
@@ -202,7 +202,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
     /// temporary files. A state may not use it until it has grown. If it is on another file system
     /// than the journal, a state on disk is copied for each snapshot.
     ///
-    /// See `docs/protocols/replicated_log.md#states-on-disk`.
+    /// See `docs/cluster/logs.md#states-on-disk`.
     ///
     /// Default: the [directory](crate::journal::Storage::directory) of the journal's storage, or
     /// else [`std::env::temp_dir`], which is in memory on some systems and read-only in others.
@@ -217,7 +217,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
     /// Sets the rate at which the replica verifies its files in the background, and the `interval`
     /// before each pass. Default: 4 MiB per second, and 1 minute.
     ///
-    /// See `docs/protocols/replicated_log.md#damaged-files`.
+    /// See `docs/cluster/logs.md#damaged-files`.
     pub fn verification(mut self, bytes_per_second: NonZeroU64, interval: Duration) -> Self {
         self.options.verification = VerificationConfig {
             bytes_per_second,
@@ -228,7 +228,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
 
     /// Sets the `bytes` that a repair must leave free on the disk. Default: 0.
     ///
-    /// See `docs/protocols/replicated_log.md#damaged-files`.
+    /// See `docs/cluster/logs.md#damaged-files`.
     pub fn disk_reserve(mut self, bytes: u64) -> Self {
         self.options.disk_reserve = bytes;
         self

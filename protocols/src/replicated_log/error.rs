@@ -77,7 +77,7 @@ pub enum ProposeError {
     /// A file of the local replica is damaged. The text names it. The read had no effect; read from
     /// another replica, or retry once this one is repaired.
     ///
-    /// See `docs/protocols/replicated_log.md#damaged-files`.
+    /// See `docs/cluster/logs.md#damaged-files`.
     #[error("{0}")]
     Damaged(String),
 }

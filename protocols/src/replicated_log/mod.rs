@@ -1,7 +1,7 @@
 //! State machine replication and leader election with Raft.
 //!
 //! `greenroom::replicated_log` re-exports the stable items, and has an overview and an example. The
-//! guide is `docs/protocols/replicated_log.md` in the repository.
+//! guide is `docs/cluster/logs.md` in the repository.
 
 mod any_backend;
 mod any_state;

@@ -25,7 +25,7 @@ use crate::statistics::Sample;
 /// restarted with a corrected `apply`. Report an invalid command in the response instead. A panic
 /// while the state is written to or read from a snapshot stops the replica too. A PBFT group
 /// (feature `pbft`) rejects such a command. See
-/// `docs/protocols/replicated_log.md#a-command-that-panics`.
+/// `docs/cluster/logs.md#a-command-that-panics`.
 ///
 /// The state is periodically serialized with serde as a snapshot, which replaces the commands
 /// before it. A new log starts from [`Default::default`].

@@ -1,7 +1,7 @@
 //! Cluster sharding: virtual actors distributed by key, each active on one node at a time.
 //!
 //! `greenroom::sharding` re-exports the stable items, and has an overview and an example. The guide
-//! is `docs/protocols/sharding.md` in the repository.
+//! is `docs/cluster/sharding.md` in the repository.
 
 mod coordinator;
 mod handle;

@@ -1,7 +1,7 @@
 //! Two-phase commit (2PC): atomic transactions across several participants.
 //!
 //! `greenroom::two_phase` re-exports the stable items, and has an overview and an example. The
-//! guide is `docs/protocols/two_phase.md` in the repository.
+//! guide is `docs/cluster/two_phase.md` in the repository.
 
 #[cfg(feature = "testkit")]
 mod conformance;

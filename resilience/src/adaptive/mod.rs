@@ -15,7 +15,7 @@
 //! # Ok::<(), greenroom_resilience::ConfigError>(())
 //! ```
 //!
-//! The guide is `docs/resilience/adaptive.md` in the repository.
+//! The guide is `docs/resilience/limits.md#adaptive-concurrency-limit` in the repository.
 
 mod algorithm;
 mod config;

@@ -20,7 +20,7 @@
 //! # Ok::<(), greenroom_resilience::ConfigError>(())
 //! ```
 //!
-//! The guide is `docs/resilience/bulkhead.md` in the repository.
+//! The guide is `docs/resilience/limits.md` in the repository.
 
 mod acquire;
 mod config;

@@ -66,7 +66,7 @@ pub struct Occupancy {
 
 /// A concurrency limiter: a semaphore with a bounded priority queue. Clones share the same permits.
 ///
-/// Create one from a [`BulkheadConfig`]. See `docs/resilience/bulkhead.md` in the repository for
+/// Create one from a [`BulkheadConfig`]. See `docs/resilience/limits.md` in the repository for
 /// details.
 #[derive(Clone)]
 #[doc(alias = "SemaphoreBulkhead")]

@@ -15,7 +15,7 @@
 //! # Ok::<(), greenroom_resilience::ConfigError>(())
 //! ```
 //!
-//! The guide is `docs/resilience/chaos.md` in the repository.
+//! The guide is `docs/resilience/pipeline.md#fault-injection` in the repository.
 
 mod config;
 mod fault;

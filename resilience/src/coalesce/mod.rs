@@ -17,7 +17,7 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/resilience/coalesce.md` in the repository.
+//! The guide is `docs/resilience/cache.md#single-flight` in the repository.
 
 mod config;
 mod flight_table;

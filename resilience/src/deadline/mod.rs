@@ -23,7 +23,7 @@
 //! # }
 //! ```
 //!
-//! The guide is `docs/resilience/deadline.md` in the repository.
+//! The guide is `docs/resilience/timeout.md#deadline-propagation` in the repository.
 
 #[expect(clippy::module_inception, reason = "named after its main type")]
 mod deadline;

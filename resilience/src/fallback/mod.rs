@@ -21,7 +21,7 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/resilience/fallback.md` in the repository.
+//! The guide is `docs/resilience/pipeline.md#fallbacks` in the repository.
 
 mod builder;
 mod call;

@@ -17,7 +17,7 @@
 //! # Ok::<(), greenroom_resilience::ConfigError>(())
 //! ```
 //!
-//! The guide is `docs/resilience/hedge.md` in the repository.
+//! The guide is `docs/resilience/retry.md#hedged-requests` in the repository.
 
 mod config;
 mod latency_window;

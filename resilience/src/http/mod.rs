@@ -18,7 +18,7 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/resilience/http.md` in the repository.
+//! The guide is `docs/resilience/http.md#http-status-codes` in the repository.
 
 mod classifier;
 mod rejection;

@@ -8,7 +8,7 @@ use crate::classification::Classification;
 use crate::sqlstate;
 
 /// Classifies the result of one statement that runs outside a transaction block, as listed in
-/// `docs/resilience/postgres.md` in the repository.
+/// `docs/resilience/sql.md` in the repository.
 ///
 /// The error can be the driver's own, or any error that has it as a source. Other errors are
 /// [`Ignored`](Classification::Ignored), except for I/O errors, which are

@@ -26,7 +26,7 @@
 //! # }
 //! ```
 //!
-//! The guide is `docs/resilience/postgres.md` in the repository.
+//! The guide is `docs/resilience/sql.md` in the repository.
 
 mod attempt;
 #[cfg(feature = "deadpool-postgres")]

@@ -27,7 +27,7 @@ impl IsolationLevel {
 /// A builder for a transaction that a pipeline retries as a whole. Created by
 /// [`Pipeline::transaction`].
 ///
-/// The guide, `docs/resilience/postgres.md` in the repository, describes which failures are
+/// The guide, `docs/resilience/sql.md` in the repository, describes which failures are
 /// retried.
 #[derive(Debug, Clone)]
 #[must_use = "a transaction builder does nothing until one of its `run` methods is called"]

@@ -19,7 +19,7 @@
 //! # Ok::<(), greenroom_resilience::ConfigError>(())
 //! ```
 //!
-//! The guide is `docs/resilience/rate_limit.md` in the repository.
+//! The guide is `docs/resilience/limits.md#rate-limiter` in the repository.
 
 mod algorithm_interface;
 mod config;

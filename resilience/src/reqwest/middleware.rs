@@ -21,7 +21,7 @@ use crate::pipeline::{CallError, CallFuture, CallOptions, KeyedPipeline, Pipelin
 /// [`Pipeline::middleware`] or [`KeyedPipeline::middleware`]. Clones share the state of the
 /// policies.
 ///
-/// See `docs/resilience/reqwest.md` in the repository for what is retried, what the timeouts cover
+/// See `docs/resilience/http.md` in the repository for what is retried, what the timeouts cover
 /// and which errors are returned.
 ///
 /// # Cancel safety
@@ -87,7 +87,7 @@ impl PipelineMiddleware {
 
     /// Sets a closure that replaces the default classification of the results for which it returns
     /// `Some`. It may be called more than once per result, and is not called for an error in a
-    /// response body. The defaults are listed in `docs/resilience/reqwest.md` in the repository.
+    /// response body. The defaults are listed in `docs/resilience/http.md` in the repository.
     ///
     /// A [`Refused`](Classification::Refused) result or a [`Conflict`](Classification::Conflict) is
     /// retried even if the request is not idempotent. That is safe only if the client does not

@@ -19,7 +19,7 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/resilience/reqwest.md` in the repository.
+//! The guide is `docs/resilience/http.md` in the repository.
 
 mod attempt;
 mod classifier;

@@ -15,7 +15,7 @@
 //! # Ok::<(), greenroom_resilience::ConfigError>(())
 //! ```
 //!
-//! The guide is `docs/resilience/shed.md` in the repository.
+//! The guide is `docs/resilience/limits.md#load-shedding` in the repository.
 
 pub(crate) mod codel;
 mod config;

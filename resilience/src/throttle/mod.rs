@@ -16,7 +16,7 @@
 //! # Ok::<(), greenroom_resilience::ConfigError>(())
 //! ```
 //!
-//! The guide is `docs/resilience/throttle.md` in the repository.
+//! The guide is `docs/resilience/limits.md#client-side-throttling` in the repository.
 
 mod config;
 mod state_machine;

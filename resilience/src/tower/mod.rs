@@ -19,7 +19,7 @@
 //! # Ok::<(), greenroom_resilience::ConfigError>(())
 //! ```
 //!
-//! The guide is `docs/resilience/tower.md` in the repository.
+//! The guide is `docs/resilience/http.md#tower-layers` in the repository.
 
 mod attempt;
 #[cfg(feature = "http")]

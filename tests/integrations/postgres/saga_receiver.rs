@@ -4,7 +4,7 @@ use futures::future::join_all;
 use greenroom_support::postgres::Server;
 use tokio_postgres::{Client, NoTls};
 
-const GUIDE: &str = include_str!("../../../docs/protocols/saga.md");
+const GUIDE: &str = include_str!("../../../docs/entities/sagas.md");
 
 async fn connect(server: &Server) -> Client {
     let connected = tokio_postgres::connect(&server.connection_string(), NoTls).await;

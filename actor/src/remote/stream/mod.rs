@@ -64,7 +64,7 @@ const DEFAULT_SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(30);
 /// }
 /// ```
 ///
-/// The guide is `docs/actors/remote_stream.md` in the repository.
+/// The guide is `docs/actors/remote.md#streams-across-nodes` in the repository.
 #[must_use = "dropping a `RemoteStream` cancels it"]
 #[doc(alias = "SourceRef", alias = "StreamRef")]
 pub struct RemoteStream<T> {

@@ -279,7 +279,7 @@ impl<E: DurableEntity> EntityContext<E> {
     /// that the entity has done before its deletion cannot be compensated, so the saga gets stuck
     /// there and is reported.
     ///
-    /// See `docs/protocols/durable.md#deletion`.
+    /// See `docs/entities/entities.md#deletion`.
     ///
     /// The feed of the projections keeps the key and the time of each commit until the event
     /// retention has passed, or forever without one. The commands and replies of request IDs, and
@@ -297,7 +297,7 @@ impl<E: DurableEntity> EntityContext<E> {
     /// Adds a message for the entity `key` of type `T` to the commit. Call the method of the
     /// recipient's handler on the result: `ctx.send::<Account>(&to).deposit(5)`.
     ///
-    /// See `docs/protocols/durable.md#messages`.
+    /// See `docs/entities/entities.md#messages`.
     ///
     /// To recognize a repeat, a recipient keeps one small record for each sender. It is removed one
     /// or two [retention periods](crate::DurableConfig::request_retention) after the last
@@ -327,7 +327,7 @@ impl<E: DurableEntity> EntityContext<E> {
     /// Sets the timer `name`, which has 1 to 128 bytes, and replaces an earlier one. Call the
     /// method of the handler on the result: `ctx.set_timer("idle", when).expire()`.
     ///
-    /// See `docs/protocols/durable.md#timers`.
+    /// See `docs/entities/entities.md#timers`.
     pub fn set_timer(&self, name: impl fmt::Display, schedule: Schedule) -> Outgoing<'_, E> {
         let name = name.to_string();
         let target = || {

@@ -236,7 +236,7 @@ impl<E: DurableEntity> EntityContext<E> {
     /// Adds a task to the commit. Call the method of the task on the result, and then name the
     /// handler of its outcome: `ctx.run().charge(500).then().charged()`.
     ///
-    /// See `docs/protocols/tasks.md`.
+    /// See `docs/entities/tasks.md`.
     ///
     /// # Concurrency limits
     ///
@@ -308,7 +308,7 @@ impl<E: DurableEntity> EntityContext<E> {
     /// or in a generic function or a macro, this node must host `T` or have a client of it, or else
     /// the command fails.
     ///
-    /// See `docs/protocols/tasks.md#outcomes`.
+    /// See `docs/entities/tasks.md#outcomes`.
     pub fn ask<T: DurableEntity>(
         &self,
         key: &(impl ToOwned<Owned = T::Key> + ?Sized),
@@ -325,12 +325,12 @@ impl<E: DurableEntity> EntityContext<E> {
     /// [sagas](crate::saga::Sagas) `name`. The command fails if this node has not started them, or
     /// if `id` or `input` exceeds the limits.
     ///
-    /// See `docs/protocols/saga.md#limits`.
+    /// See `docs/entities/sagas.md#limits`.
     ///
     /// The saga starts after the command has replied, and has no status until then, but a signal to
     /// it is kept. If a saga with this ID is still retained, the start is parked, whatever its
     /// input. With [`then`](Started::then), it is refused instead. See
-    /// `docs/protocols/saga.md#retention`.
+    /// `docs/entities/sagas.md#retention`.
     pub fn start_saga<I: Serialize + DeserializeOwned, O>(
         &self,
         // Generic, so that `"typo".into()` does not compile.
@@ -377,7 +377,7 @@ impl<'a, E, R> Started<'a, E, R> {
 
     /// Has the outcome delivered, exactly once. Call the method of its handler on the result.
     ///
-    /// See `docs/protocols/tasks.md#outcomes`.
+    /// See `docs/entities/tasks.md#outcomes`.
     pub const fn then(self) -> Then<'a, E, R> {
         Then(self)
     }

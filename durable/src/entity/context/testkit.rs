@@ -16,7 +16,7 @@ use crate::schedule::Tick;
 use crate::store::records::{Address, Body, Destination, Position};
 use crate::wall_time::WallTime;
 
-/// Unit tests (feature `testkit`). See `docs/protocols/durable.md#testing` for an example.
+/// Unit tests (feature `testkit`). See `docs/entities/entities.md#testing` for an example.
 ///
 /// The context records what handlers do until a test takes it. Unlike in a running entity, an `Err`
 /// undoes nothing, and a call to another entity fails.

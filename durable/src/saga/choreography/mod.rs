@@ -53,7 +53,7 @@ pub(crate) const STEP_TYPE_PREFIX: &str = "greenroom.steps.";
 /// A handle to one service in a choreographed saga, which has no central orchestrator. Cheap to
 /// clone.
 ///
-/// See `docs/protocols/saga.md#choreography`.
+/// See `docs/entities/sagas.md#choreography`.
 ///
 /// Each service has the whole definition but runs only its own steps. It executes a step once it
 /// learns that all of the step's dependencies have completed, and compensates the step once it

@@ -27,7 +27,7 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/internals/paxos.md` in the repository. It has a complete driver.
+//! The guide is `docs/machines.md#paxos-state-machine` in the repository. It has a complete driver.
 
 mod acceptor_state;
 mod machine;

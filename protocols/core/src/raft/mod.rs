@@ -30,7 +30,7 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/internals/raft.md` in the repository. It has a complete driver, and lists the
+//! The guide is `docs/machines.md` in the repository. It has a complete driver, and lists the
 //! guarantees.
 
 mod compaction;

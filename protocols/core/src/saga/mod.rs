@@ -24,7 +24,7 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/internals/saga.md` in the repository.
+//! The guide is `docs/machines.md#saga-state-machine` in the repository.
 
 mod choreography_progress;
 mod idempotency_key;

@@ -17,7 +17,7 @@
 //! println!("the key is on {}", owners[shard as usize]);
 //! ```
 //!
-//! The guide is `docs/internals/sharding.md` in the repository.
+//! The guide is `docs/machines.md#sharding-state-machines` in the repository.
 
 mod config;
 mod coordinator;

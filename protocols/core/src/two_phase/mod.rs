@@ -38,7 +38,7 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/internals/two_phase.md` in the repository. It describes the messages and the
+//! The guide is `docs/machines.md#two-phase-commit-state-machines` in the repository. It describes the messages and the
 //! guarantees.
 
 mod config;

@@ -39,7 +39,7 @@ const COMPACTION_STEPS: u64 = 128;
 /// A [`Storage`] in a local directory. It appends to a log, with one sync per write.
 ///
 /// Memory holds only the location of each record, which takes about 80 bytes. See
-/// `docs/protocols/journal.md#file-storage` for crashes, corruption and disk space.
+/// `docs/cluster/logs.md#file-storage` for crashes, corruption and disk space.
 ///
 /// ```
 /// use greenroom::System;

@@ -28,7 +28,7 @@ pub enum JournalItem<'a> {
     /// [writes several](crate::replicated_log::StateMachine::write_snapshot). The files of a state
     /// on disk are left out.
     ///
-    /// See `docs/protocols/replicated_log.md#states-on-disk`.
+    /// See `docs/cluster/logs.md#states-on-disk`.
     Snapshot {
         /// The index of the last entry that the snapshot includes.
         index: u64,

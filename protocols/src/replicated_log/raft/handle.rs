@@ -154,7 +154,7 @@ impl RaftHandle {
     /// Reads all files of this replica's state and of its snapshot, as fast as the disk allows, and
     /// returns their size in bytes. Damage starts a repair.
     ///
-    /// See `docs/protocols/replicated_log.md#damaged-files`.
+    /// See `docs/cluster/logs.md#damaged-files`.
     ///
     /// # Errors
     ///

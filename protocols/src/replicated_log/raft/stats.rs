@@ -32,7 +32,7 @@ pub struct ReplicaInfo {
     pub elections: u64,
     /// Whether a file of this replica is damaged.
     ///
-    /// See `docs/protocols/replicated_log.md#damaged-files`.
+    /// See `docs/cluster/logs.md#damaged-files`.
     pub is_damaged: bool,
     /// The number of times that this replica has replaced a damaged state.
     pub repairs: u64,

@@ -17,7 +17,7 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/resilience/grpc_client.md` in the repository.
+//! The guide is `docs/resilience/grpc.md` in the repository.
 
 mod attempt;
 mod attempt_failure;

@@ -27,7 +27,7 @@ use crate::pipeline::{CallFuture, CallOptions};
 /// # Cancel safety
 ///
 /// Dropping the response future or the response stream cancels the call, including its request
-/// stream, and releases its permits. See the pitfalls in `docs/resilience/grpc_client.md` in the
+/// stream, and releases its permits. See the pitfalls in `docs/resilience/grpc.md` in the
 /// repository for a server that has stopped reading.
 #[derive(Debug, Clone)]
 pub struct GrpcClient<S> {
