@@ -14,7 +14,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! The guide is `docs/cluster/postgres.md#postgresql-connections` in the repository.
+//! The guide is `docs/cluster/postgres.md` in the repository.
 
 #[doc(inline)]
 pub use greenroom_protocols::postgres::{Postgres, PostgresError};

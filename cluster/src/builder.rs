@@ -28,7 +28,7 @@ use crate::node::{LocalNode, Topology};
 /// Settings apply in the order of the calls, so a later source overrides an earlier one. The
 /// `GREENROOM__` variables of the process rank below all of them, unless you pass them to
 /// [`env`](Self::env). Errors are reported by [`start`](Self::start). The guide
-/// `docs/cluster/guide.md#configuration` lists the keys.
+/// `docs/cluster/settings.md` lists the keys.
 ///
 /// ```no_run
 /// # async fn demo(system: greenroom::System) -> Result<(), greenroom::cluster::ClusterError> {

@@ -194,7 +194,7 @@ impl Cluster {
     /// majority of the voters is running, or on etcd, until etcd responds. A cluster on etcd needs
     /// `postgres.url` for this method.
     ///
-    /// See `docs/entities/sagas.md` and `docs/cluster/two_phase.md#takeover`.
+    /// See `docs/entities/sagas.md`.
     ///
     /// Like [sharded actors](Self::sharded_actors), the sagas run only on the nodes that have
     /// started them.

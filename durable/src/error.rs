@@ -25,7 +25,7 @@ pub enum CommandError {
     /// The command could not have finished in time, or there is no room for it or for what it
     /// starts. It had no effect.
     ///
-    /// See `docs/capacity.md#overload-and-memory`.
+    /// See `docs/capacity.md#overload`.
     #[error("the entity is overloaded: {reason}; retry after {retry_after:.1?}")]
     Overloaded {
         /// Which limit was reached.

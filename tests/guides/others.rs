@@ -6,9 +6,6 @@ mod readme {}
 #[doc = include_str!("../../docs/capacity.md")]
 mod capacity {}
 
-#[doc = include_str!("../../docs/crate.md")]
-mod features {}
-
 #[doc = include_str!("../../docs/machines.md")]
 mod machines {}
 

@@ -114,8 +114,8 @@ impl<A: Actor> Context<A> {
     /// The stream belongs to this instance. It is dropped when the instance stops or is asked to,
     /// or through the returned handle.
     ///
-    /// For a socket, read in one actor and write in another, as `docs/actors/recipes.md#connections` in the
-    /// repository shows.
+    /// For a socket, read in one actor and write in another, as
+    /// `docs/actors/recipes.md#connections` in the repository shows.
     ///
     /// # Errors
     ///

@@ -40,7 +40,7 @@ const SELECT_WRITABILITY: &str = "
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One or more databases, each of which holds a fixed range of shards. Cheap to clone. The guide
-/// `docs/cluster/postgres.md#several-databases-1` describes them.
+/// `docs/cluster/postgres.md#several-databases` describes them.
 #[derive(Debug, Clone)]
 pub struct Databases {
     id: String,

@@ -78,7 +78,7 @@ const REGISTER: &str =
     "INSERT INTO greenroom_journal_shards VALUES ($1, $2) ON CONFLICT DO NOTHING";
 
 /// A [`Storage`] that holds journals in the table `greenroom_journal`. Nodes can share a database
-/// if they use different journal names. See `docs/cluster/postgres.md#postgresql-connections` for outages, fencing and
+/// if they use different journal names. See `docs/cluster/postgres.md` for outages, fencing and
 /// an example.
 #[derive(Debug)]
 pub struct PostgresStorage {

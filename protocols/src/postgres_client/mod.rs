@@ -46,7 +46,7 @@ pub const OWNERS_SCHEMA_SQL: &str = "
         format smallint DEFAULT 3, PRIMARY KEY (name, format)
     )";
 
-/// The address, credentials and TLS settings of a database. The guide `docs/cluster/postgres.md#postgresql-connections`
+/// The address, credentials and TLS settings of a database. The guide `docs/cluster/postgres.md`
 /// has an example.
 #[derive(Clone)]
 pub struct Postgres {

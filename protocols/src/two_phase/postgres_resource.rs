@@ -120,7 +120,7 @@ pub enum DatabaseError {
 
 impl<W: SqlOperation> PostgresResource<W> {
     /// Creates a resource manager, which connects when its participant is opened by
-    /// `Cluster::participant`. See `docs/cluster/postgres.md#postgresql-connections` for outages, fencing and connection
+    /// `Cluster::participant`. See `docs/cluster/postgres.md` for outages, fencing and connection
     /// poolers.
     ///
     /// ```

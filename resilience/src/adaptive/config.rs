@@ -6,7 +6,8 @@ use crate::config_error::ConfigError;
 
 /// The configuration of an adaptive concurrency limiter: an algorithm and the bounds of the limit.
 ///
-/// See `docs/resilience/limits.md#adaptive-concurrency-limit` in the repository for how to choose an algorithm.
+/// See `docs/resilience/limits.md#adaptive-concurrency-limit` in the repository for how to choose
+/// an algorithm.
 ///
 /// # Examples
 ///

@@ -26,8 +26,8 @@ use crate::sync_primitives::Mutex;
 /// `V` is the call's output, typically a `Result`, and each caller receives a clone. If it is large
 /// or its error is not `Clone`, wrap it in an [`Arc`](std::sync::Arc).
 ///
-/// It is configured with a [`SingleFlightConfig`]. See `docs/resilience/cache.md#single-flight` in the
-/// repository for details.
+/// It is configured with a [`SingleFlightConfig`]. See `docs/resilience/cache.md#single-flight` in
+/// the repository for details.
 #[doc(alias = "RequestCollapser")]
 pub struct SingleFlight<K, V> {
     config: SingleFlightConfig,

@@ -19,7 +19,7 @@
 //! # Ok::<(), greenroom_resilience::ConfigError>(())
 //! ```
 //!
-//! The guide is `docs/resilience/grpc.md#grpc-with-tonic` in the repository.
+//! The guide is `docs/resilience/grpc.md` in the repository.
 
 pub mod client;
 mod pushback;

@@ -802,7 +802,7 @@ async fn participant_errors_keep_the_server_error_as_their_source() -> ActorResu
 
 #[test]
 fn guide_gives_the_default_timeouts_in_the_units_of_the_driver() {
-    let guide = include_str!("../../../docs/cluster/postgres.md#postgresql-connections");
+    let guide = include_str!("../../../docs/cluster/postgres.md");
     let stated = |name: &str| -> tokio_postgres::Config {
         let mut spans = guide.split('`');
         let setting = spans.find(|span| span.starts_with(&format!("{name}=")));

@@ -308,7 +308,7 @@ impl<E: DurableEntity> EntityContext<E> {
     /// or in a generic function or a macro, this node must host `T` or have a client of it, or else
     /// the command fails.
     ///
-    /// See `docs/entities/tasks.md#outcomes`.
+    /// See `docs/entities/tasks.md#outcomes-of-asks-and-sagas`.
     pub fn ask<T: DurableEntity>(
         &self,
         key: &(impl ToOwned<Owned = T::Key> + ?Sized),
@@ -377,7 +377,7 @@ impl<'a, E, R> Started<'a, E, R> {
 
     /// Has the outcome delivered, exactly once. Call the method of its handler on the result.
     ///
-    /// See `docs/entities/tasks.md#outcomes`.
+    /// See `docs/entities/tasks.md#outcomes-of-asks-and-sagas`.
     pub const fn then(self) -> Then<'a, E, R> {
         Then(self)
     }

@@ -50,7 +50,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 ///
 /// The store notices lost writes. Its tables, functions and views are created if they are missing.
 /// If its role may not create them, run [`SCHEMA_SQL`](Self::SCHEMA_SQL) with another role. See
-/// `docs/cluster/postgres.md#lost-writes` and `docs/cluster/postgres.md#reading-the-data`.
+/// `docs/cluster/backup.md#lost-writes-in-postgresql` and
+/// `docs/cluster/postgres.md#reading-the-data`.
 ///
 /// One store serves all entity types of a node, and one write can have up to 3 MiB. Clones share
 /// their connections.

@@ -38,8 +38,8 @@
 //! }
 //! ```
 //!
-//! The guide is `docs/machines.md#two-phase-commit-state-machines` in the repository. It describes the messages and the
-//! guarantees.
+//! The guide is `docs/machines.md#two-phase-commit-state-machines` in the repository. It describes
+//! the messages and the guarantees.
 
 mod config;
 mod coordinator;

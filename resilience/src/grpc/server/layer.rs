@@ -16,7 +16,8 @@ const HEALTH_SERVICE: &str = "/grpc.health.v1.Health/";
 type RequestFn<T> = Arc<dyn Fn(&Parts) -> T + Send + Sync>;
 
 /// A tower layer that applies a [`Pipeline`] to the calls that a gRPC server receives. Created by
-/// [`Pipeline::grpc_server_layer`], and described in `docs/resilience/grpc.md#grpc-with-tonic` in the repository.
+/// [`Pipeline::grpc_server_layer`], and described in `docs/resilience/grpc.md#servers` in the
+/// repository.
 ///
 /// All services created from the layer share the pipeline's state, so a limit applies across all
 /// connections.

@@ -167,7 +167,7 @@ async fn grants_of_the_guides_suffice_for_a_node_a_sender_and_a_reader() {
     stop(&start(builder(&server).cluster_name("shop")).await).await;
 
     let guides = [
-        include_str!("../../../../docs/cluster/postgres.md#postgresql-connections"),
+        include_str!("../../../../docs/cluster/postgres.md"),
         include_str!("../../../../docs/entities/inbox.md"),
     ];
     let blocks = guides.into_iter().flat_map(|guide| guide.split("```"));
