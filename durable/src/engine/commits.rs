@@ -53,6 +53,10 @@ impl Engine {
         debug_assert!(added.is_ok(), "the shard must be owned");
     }
 
+    pub(crate) fn is_durable(&self, ownership: Ownership, write: AwaitedWrite) -> bool {
+        self.shards.is_durable(ownership, write)
+    }
+
     /// Has `waiter` called once `write` is durable, or may have failed.
     pub(crate) fn after_write(
         &mut self,

@@ -136,6 +136,14 @@ impl OwnedShard {
         write: AwaitedWrite,
         waiter: impl FnOnce(Result<(), Refusal>) + Send + 'static,
     ) {
+        // This is the case for most reads, which then need no box and no effects.
+        let is_durable = self
+            .engine
+            .read(|engine| engine.is_durable(self.ownership, write));
+        if is_durable {
+            return waiter(Ok(()));
+        }
+
         let waiter = Box::new(waiter);
         self.engine
             .update(|engine| engine.after_write(self.ownership, write, waiter));

@@ -200,13 +200,13 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Waits until the next attempt may be sent. After an error, it must not be.
-    pub(super) async fn enter(&mut self, remaining: Duration) -> Result<(), CommandError> {
-        debug_assert!(self.slot.is_none(), "a call has one attempt at a time");
-        let Some(woken) = self.arrive(remaining)? else {
-            return Ok(());
-        };
-
+    /// Waits until an attempt that has [arrived](Self::arrive) may be sent. After an error, it must
+    /// not be.
+    pub(super) async fn wait(
+        &mut self,
+        woken: oneshot::Receiver<Duration>,
+        remaining: Duration,
+    ) -> Result<(), CommandError> {
         let woken = Box::pin(timeout(remaining, woken)).await;
         let ticket = self.ticket.take().expect("a waiting call has a ticket");
         let now = self.gate.started_at.elapsed();
@@ -228,11 +228,12 @@ impl<'a> Pass<'a> {
         Ok(())
     }
 
-    /// Returns what the attempt must wait for, if anything.
-    fn arrive(
+    /// Returns what the next attempt must wait for, if anything.
+    pub(super) fn arrive(
         &mut self,
         remaining: Duration,
     ) -> Result<Option<oneshot::Receiver<Duration>>, CommandError> {
+        debug_assert!(self.slot.is_none(), "a call has one attempt at a time");
         let node = self.runtime.node();
         let shard = node.sharding.shard_of(self.key);
         let is_first_attempt = self.charged == 0;

@@ -154,7 +154,13 @@ impl Attempts<'_> {
             return Ok(true);
         };
 
-        let admitted = pass.enter(self.next.remaining).await;
+        let admitted = match pass.arrive(self.next.remaining) {
+            // No time has passed, so the clock need not be read.
+            Ok(None) => return Ok(true),
+            Ok(Some(woken)) => pass.wait(woken, self.next.remaining).await,
+            Err(error) => Err(error),
+        };
+
         self.read_clock();
         match admitted {
             Ok(()) if !self.next.remaining.is_zero() => return Ok(true),

@@ -277,13 +277,19 @@ impl Shard {
 
     /// Returns the batch of `write`, unless that is durable.
     pub(super) fn unacknowledged(&mut self, write: AwaitedWrite) -> Option<&mut WriteBatch> {
+        let index = self.unacknowledged_index(write)?;
+        Some(&mut self.batches[index])
+    }
+
+    /// Returns the position of that batch.
+    pub(super) fn unacknowledged_index(&self, write: AwaitedWrite) -> Option<usize> {
         let sequence = match write {
             AwaitedWrite::Nothing => return None,
             AwaitedWrite::Sequence(sequence) => sequence.min(self.last_sequence()),
             AwaitedWrite::Last => self.last_sequence(),
         };
-        let index = sequence.checked_sub(self.acknowledged + 1)?;
-        self.batches.get_mut(index as usize)
+        let index = sequence.checked_sub(self.acknowledged + 1)? as usize;
+        (index < self.batches.len()).then_some(index)
     }
 
     /// Returns the index of the batch that can be sent now.

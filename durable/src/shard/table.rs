@@ -329,6 +329,12 @@ impl ShardTable {
         Ok(())
     }
 
+    /// Returns whether the shard is owned, and `write` has been acknowledged.
+    pub(crate) fn is_durable(&self, ownership: Ownership, write: AwaitedWrite) -> bool {
+        self.owned(ownership)
+            .is_ok_and(|shard| shard.unacknowledged_index(write).is_none())
+    }
+
     /// Adds `waiter` to `write`, or returns it with its result if there is nothing to wait for.
     pub(crate) fn add_waiter(
         &mut self,

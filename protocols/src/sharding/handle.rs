@@ -89,9 +89,10 @@ impl Sharding {
 
     /// Waits until the shard of `key` has lost the owner that it has when this is first polled.
     #[doc(hidden)]
-    pub async fn reassigned(&self, actor_type: &str, key: &(impl Display + Sync + ?Sized)) {
-        let shard = self.routing.shard_of(key);
-        self.routing.reassigned(actor_type, shard).await;
+    pub async fn reassigned(&self, actor_type: &str, key: &str) {
+        self.routing
+            .reassigned(actor_type, self.shard_of(key))
+            .await;
     }
 
     /// Returns a future that completes when the owner of any shard may have changed.

@@ -8,7 +8,7 @@ use greenroom::Failure;
 use greenroom::panic::catch_panic;
 use greenroom_resilience::deadline::Deadline;
 use greenroom_resilience::logging;
-use tokio::time::timeout;
+use tokio::time::timeout_at;
 use tracing::Span;
 use tracing::field::Empty;
 
@@ -125,7 +125,8 @@ impl Activation {
             let poll = catch_panic(|| span.in_scope(|| handler.as_mut().poll(cx)));
             poll.unwrap_or_else(|panic| Poll::Ready(Err(panic)))
         };
-        let result = timeout(limit, Deadline::after(limit).scope(poll_fn(poll))).await;
+        let deadline = Deadline::after(limit);
+        let result = timeout_at(deadline.instant(), deadline.scope(poll_fn(poll))).await;
         drop(handler);
 
         let scope = self.instance.scope();
