@@ -10,7 +10,7 @@ mod first_actor {}
 mod guarded {}
 
 #[doc = include_str!("../../docs/actors/macro.md")]
-mod macro {}
+mod macro_guide {}
 
 #[doc = include_str!("../../docs/actors/messages.md")]
 mod messages {}

@@ -43,7 +43,7 @@ pub const CASES: &[Case] = &[
         name: "distributed_cache_hit",
         sizes: [1, 64],
         unit: "tasks",
-        baseline: "a local ask",
+        baseline: "a synced append",
         prepare: |system, size| Box::pin(distributed_cache_hit(system, size)),
     },
     Case {
@@ -112,14 +112,14 @@ async fn crdt_update(system: System, tasks: u64) -> Prepared {
     let counters = node
         .cluster
         .replicator::<u64, GCounter>("counters", ReplicatorConfig::default());
-    let state = (counters.await?, node);
+    let state = (counters.await?, node.clone());
     let ours = Side::of_tasks(tasks, state, |(counters, _node), task, count| async move {
         for _ in 0..count {
             counters.update(task, 1, CrdtConsistency::Local).await?;
         }
         Ok(())
     });
-    Ok([ours, local_asks(&system, tasks).await?])
+    Ok([ours, node.synced_appends(tasks)?])
 }
 
 async fn distributed_cache_hit(system: System, tasks: u64) -> Prepared {

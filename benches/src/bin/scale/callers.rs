@@ -19,7 +19,7 @@ pub const BODY_SIZE: usize = 10_000;
 pub const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The number of callers in a closed loop.
-const CALLERS: u64 = 64;
+pub const CALLERS: u64 = 64;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {

@@ -15,6 +15,7 @@ mod latency;
 mod ledger;
 mod link;
 mod load;
+mod load_burst;
 mod node;
 mod overload;
 mod process;
@@ -86,6 +87,8 @@ enum Command {
     Allocations(cost::Options),
     /// Goodput against offered load, beside hand-written services on the same PostgreSQL.
     Overload(overload::Options),
+    /// Goodput at three times the capacity, if each call loads its entity from a slow database.
+    LoadBurst(load_burst::Options),
     /// Goodput and recovery of three nodes at three times what their CPUs can take.
     CpuOverload(cpu_overload::Options),
     /// CPU time per command with random keys among more entities than fit in memory, against few.
@@ -131,6 +134,7 @@ fn main() -> Result<(), BoxError> {
         Command::Commands(options) => ("commands", cost::commands(&options)?),
         Command::Allocations(options) => ("allocations", cost::allocations(&options)?),
         Command::Overload(options) => ("overload", overload::run(&options)?),
+        Command::LoadBurst(options) => ("load-burst", load_burst::run(options)?),
         Command::CpuOverload(options) => ("cpu-overload", cpu_overload::run(&options)?),
         Command::Cold(options) => ("cold", cold::run(&options)?),
         Command::Idle(options) => ("idle", cold::idle(&options)?),

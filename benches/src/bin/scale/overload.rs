@@ -11,6 +11,7 @@ use serde_json::json;
 
 use crate::callers::{BODY_SIZE, Call, Callers, Outcome, TIMEOUT};
 use crate::ledger::ACTIVE;
+use crate::link::Limited;
 use crate::node::Request;
 use crate::report::{self, Row, row};
 use crate::testbed::{Layout, Testbed};
@@ -34,7 +35,7 @@ pub struct Options {
 pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
     let server = Server::start().ok_or("this case requires PostgreSQL; install it")?;
     let links = BenchRuntime::new();
-    let new_link = || links.run(link::start(server.socket()));
+    let new_link = || links.run(link::start(server.socket(), Limited::Requests));
 
     let settings = format!("[postgres]\nurl = {}\n", json!(new_link()));
     let testbed = Testbed::start_with(Layout::new(1, 0), &settings)?;
@@ -176,7 +177,7 @@ impl Service {
 }
 
 /// Returns `rate` times per second, from `start` on.
-fn evenly(start: Instant, duration: Duration, rate: f64) -> impl Iterator<Item = Instant> {
+pub fn evenly(start: Instant, duration: Duration, rate: f64) -> impl Iterator<Item = Instant> {
     let count = (duration.as_secs_f64() * rate) as u32;
     (0..count).map(move |number| start + duration * number / count)
 }
