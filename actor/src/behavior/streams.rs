@@ -165,7 +165,7 @@ impl<A: Actor> Context<A> {
         Ok(handle)
     }
 
-    /// Writes the next item of a stream to `next`, if one is ready and it is not the mailbox's turn.
+    /// Writes the next item of a stream to `next`, if one is ready and streams have their turn.
     pub(crate) fn read_item(
         &mut self,
         next: &mut Option<Envelope<A::Msg>>,

@@ -555,10 +555,8 @@ impl<'de> de::SeqAccess<'de> for Items<'_, 'de> {
 #[inline]
 fn unpack<'de, T: DeserializeSeed<'de>>(seed: T, byte: u8) -> Result<T::Value> {
     // The size is constant, so that other types are not compiled for a second deserializer.
-    if const { size_of::<T::Value>() == 1 } {
-        if type_name::<T>() == type_name::<PhantomData<u8>>() {
-            return seed.deserialize(U8Deserializer::new(byte));
-        }
+    if const { size_of::<T::Value>() == 1 } && type_name::<T>() == type_name::<PhantomData<u8>>() {
+        return seed.deserialize(U8Deserializer::new(byte));
     }
 
     Deserializer::new(&UNPACKED[usize::from(byte)]).nested(seed)

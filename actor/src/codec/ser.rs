@@ -71,7 +71,7 @@ impl<'o> Serializer<'o> {
         result
     }
 
-    /// Writes the header of a sequence of `len` bytes, and returns the mode that continues after it.
+    /// Writes the header of a sequence of `len` bytes, and returns the mode that follows it.
     fn begin_packed(&mut self, len: usize) -> Result<Mode> {
         self.cbor.tag(U8_ARRAY)?.bytes_len(len as u64)?;
         self.cbor.writer_mut().0.reserve(len);

@@ -23,8 +23,8 @@ pub(crate) struct PoolMember<M> {
     queue: Arc<SharedQueue<M>>,
     id: MemberId,
     state: SpinLock<MemberState>,
-    /// Whether `state` is known to be [blank](MemberState::is_blank), which saves its lock. Only the
-    /// worker's task uses this.
+    /// Whether `state` is known to be [blank](MemberState::is_blank), which saves its lock. Only
+    /// the worker's task uses this.
     is_blank: AtomicBool,
 }
 

@@ -37,7 +37,7 @@ impl<M: Send + 'static> QueueIntake<M> {
         self.finish(push(self.queue.jobs(), job))
     }
 
-    /// Like [`send`](Self::send), for a plain message, which is copied less often without an envelope.
+    /// Like [`send`](Self::send), but without an envelope, which saves copies of the message.
     pub(super) fn tell(&self, message: M) -> Result<(), Undelivered<M>> {
         self.finish(self.queue.jobs().tell(message))
     }

@@ -593,8 +593,8 @@ impl TaskCore {
         self.current.time_slice.poll_yield(driver, cx)
     }
 
-    /// Keeps the buffers of a burst for a moment, in which the next one often arrives. A buffer that
-    /// one thread allocates and another frees makes them contend for the allocator's lock.
+    /// Keeps the buffers of a burst for a moment, in which the next one often arrives. A buffer
+    /// that one thread allocates and another frees makes them contend for the allocator's lock.
     fn idle_buffers(&self, is_allocated: bool, cx: &mut Context<'_>) -> IdleBuffers {
         if is_allocated && self.current.time_slice.follows_messages() {
             let driver = &self.cell.environment().timer_driver;

@@ -216,6 +216,7 @@ async fn reset_by_hand(mut keys: mpsc::Receiver<u64>, size: u64) -> u64 {
     let mut resets = 0;
     loop {
         tokio::select! {
+            biased;
             key = keys.recv() => {
                 let Some(key) = key else { return resets };
                 timers[key as usize].as_mut().reset(Instant::now() + NEVER);
@@ -274,6 +275,7 @@ async fn stream_item(system: System, size: u64) -> Prepared {
 
             loop {
                 tokio::select! {
+                    biased;
                     _ = mailbox.recv() => {}
                     item = items.next() => if black_box(item).is_none() { break },
                 }

@@ -31,7 +31,7 @@ impl EntityActor {
             Err(refusal) => return Err(refusal),
         }
 
-        // The writes of a shard are applied in order, so the entry stays until the snapshot is there.
+        // A shard's writes are applied in order, so the entry stays until the snapshot is stored.
         self.last_write = AwaitedWrite::Sequence(self.shard.add_to_write(last)?);
         Ok(())
     }
