@@ -106,7 +106,8 @@ async fn measure(
         }
         Scenario::PingPong => {
             let (done, finished) = oneshot::channel();
-            counter.do_send(Hit(count, other, done));
+            // An actor without an address can stop although a message is on its way to it.
+            counter.do_send(Hit(count, other.clone(), done));
             finished.await?;
         }
         Scenario::Life => {
