@@ -222,7 +222,7 @@ impl MemoryStore {
         let types = self.types.lock();
         let shards = types.values().flat_map(|stored| stored.shards.values());
         let size = |write: &ShardWrite| {
-            let changed = write.changes.iter().flat_map(|(_, value)| value);
+            let changed = write.changes.values().flatten();
             let inserted = write.inserts.iter().map(|(_, value)| value);
             changed.chain(inserted).map(Vec::len).sum::<usize>() + write.appended.len()
         };

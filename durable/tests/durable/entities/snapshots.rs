@@ -38,7 +38,8 @@ async fn start(
 ) -> (DurableEntities<List>, Arc<MemoryStore>) {
     let store = Arc::new(MemoryStore::default());
     let runtime = start_sharded_runtime(system, store.clone(), 1).await;
-    (runtime.start(config, |_| List).await.unwrap(), store)
+    let lists = runtime.start(config, |_| List).await;
+    (lists.expect("the type starts"), store)
 }
 
 /// Returns the bytes that are written for each of `events` events.
