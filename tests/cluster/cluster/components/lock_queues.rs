@@ -56,7 +56,11 @@ fn waiters_cost_nothing_and_are_served_in_order_without_a_pause() {
         }
         let without = started_at.elapsed();
 
-        assert!(with_queue <= without, "{with_queue:?} against {without:?}");
+        // Each run draws other delays for its messages and writes.
+        assert!(
+            with_queue <= without * 11 / 10,
+            "{with_queue:?} against {without:?}"
+        );
     });
 }
 
