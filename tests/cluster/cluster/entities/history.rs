@@ -389,8 +389,10 @@ impl Scroll {
 #[test]
 fn state_of_3_mb_is_loaded_from_its_snapshot() {
     let setup = async |cluster: Cluster| {
+        // By default, such small events would not be worth a second snapshot.
+        let config = DurableConfig::default().snapshot_interval(100);
         cluster
-            .durable::<Scroll>(|_| Scroll)
+            .durable_with::<Scroll>(config, |_| Scroll)
             .await
             .expect("a new type")
     };
