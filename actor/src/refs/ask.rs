@@ -23,7 +23,7 @@ use crate::environment::Environment;
 use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation};
 use crate::time::{TimerCallback, TimerId, saturating_instant_add};
 
-/// The shortest timeout whose timer may be armed late, by up to 20 ms.
+/// The shortest default timeout whose timer may be armed late, by up to 20 ms.
 const MIN_DEFERRED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The future returned by [`ActorRef::ask`](crate::ActorRef::ask).
@@ -239,19 +239,9 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
             Some(OuterDeadline(deadline)) => deadline.is_none() && self.timing.timeout.is_none(),
             None => self.slot.limits.expiry.is_unset(),
         };
-        let is_long_default = is_unhurried && environment.default_timeout >= MIN_DEFERRED_TIMEOUT;
-
-        // The end of an explicit timeout is fixed already, so a late timer still fires on time.
-        let is_long = |timeout| timeout >= MIN_DEFERRED_TIMEOUT;
-        let is_long_explicit = || {
-            let has_thread = environment.timer_driver.has_thread();
-            has_thread
-                && self.timing.outer_deadline.is_none()
-                && self.timing.timeout.is_some_and(is_long)
-                && Deadline::current().is_none()
-        };
-
-        let may_defer = !self.timing.has_waited && (is_long_default || is_long_explicit());
+        let may_defer = !self.timing.has_waited
+            && is_unhurried
+            && environment.default_timeout >= MIN_DEFERRED_TIMEOUT;
         let is_deferred = may_defer && environment.timer_driver.defer_wakeup(cx);
         if !is_deferred {
             self.start_waiting(cx);

@@ -107,3 +107,25 @@ fn asker_is_polled_again_while_its_thread_is_blocked() {
 
     drop(release);
 }
+
+#[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
+fn explicit_timeout_holds_although_the_ask_is_not_polled_meanwhile() {
+    let runtime = multi_thread_runtime();
+    let system = System::new("unpolled");
+    let (blocker, release) = spawn_blocker(&runtime, &system);
+
+    // Only a multi-threaded runtime has the timer thread, so this takes real time.
+    let timeout = Duration::from_secs(1);
+    let result = runtime.block_on(async {
+        let mut ask = blocker.ask(Block).timeout(timeout);
+        assert!(futures::poll!(&mut ask).is_pending());
+
+        // This ask times out later than the first.
+        assert!(blocker.ask(Block).timeout(2 * timeout).await.is_err());
+        drop(release);
+        blocker.ask(Block).await.unwrap();
+        ask.await
+    });
+    assert!(result.is_err(), "{result:?}");
+}
