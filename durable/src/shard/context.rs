@@ -145,18 +145,19 @@ impl<'a> CommitContext<'a> {
     /// Adds the next check of the dedup record `key` of `entity` to `commit`.
     pub(crate) fn schedule_cleanup(self, commit: &mut Commit, entity: &Arc<str>, key: &[u8]) {
         let retention = self.settings.config.request_retention;
-        self.schedule_check(commit, entity, key, retention.max(MIN_CHECK_INTERVAL));
+        let due = self.now + retention.max(MIN_CHECK_INTERVAL);
+        self.schedule_check(commit, entity, key, due);
     }
 
-    /// Makes `entity` check its record `key` after `delay`.
+    /// Makes `entity` check its record `key` at `due`.
     pub(crate) fn schedule_check(
         self,
         commit: &mut Commit,
         entity: &Arc<str>,
         key: &[u8],
-        delay: Duration,
+        due: WallTime,
     ) {
-        let position = self.expiry_position(self.now + delay);
+        let position = self.expiry_position(due);
 
         let entry = Queued::Message {
             sender: Arc::clone(entity),

@@ -22,7 +22,7 @@ use crate::entity::host::EntityHost;
 use crate::handle::OwnedShard;
 use crate::shard::commit::Commit;
 use crate::store::records::revision::floor_of;
-use crate::store::records::{EntityKeys, Marks, StoredSnapshot, Trim, decode, encode};
+use crate::store::records::{EntityKeys, Marks, StoredSnapshot, Trim, decode, digest, encode};
 use crate::wall_time::WallTime;
 use crate::wire::Refusal;
 
@@ -62,12 +62,25 @@ fn ends_interval(host: &EntityHost, from: u64, to: u64) -> bool {
     intervals(to) > intervals(from)
 }
 
+/// Returns the next of the times at which the entity `key` takes a deferred snapshot.
+///
+/// An entity that is loaded again does not know of its entry, and adds another. Those that are due
+/// together share one snapshot. The times depend on the key, so that entities take turns.
+fn end_of_deferral(key: &str, now: WallTime) -> WallTime {
+    let period = MAX_DEFERRAL.as_secs();
+    let [hash, _] = digest(key.as_bytes());
+    let seconds = now.as_millis() / 1_000;
+
+    let elapsed = (seconds + hash % period) % period;
+    WallTime::from_millis((seconds + period - elapsed) * 1_000)
+}
+
 impl OwnedShard {
     /// Adds the entry for a deferred snapshot of the entity `key` to `commit`.
     pub(crate) fn schedule_snapshot(&self, commit: &mut Commit, key: &Arc<str>) {
         let record = EntityKeys(key).snapshot();
-        self.context()
-            .schedule_check(commit, key, &record, MAX_DEFERRAL);
+        let due = end_of_deferral(key, self.engine.wall_time());
+        self.context().schedule_check(commit, key, &record, due);
     }
 }
 

@@ -73,6 +73,15 @@ fn writes_grow_like_the_events_unless_an_interval_is_set() {
 
 #[test]
 #[cfg_attr(not(feature = "long"), ignore = "long")]
+fn entity_that_is_often_loaded_takes_one_deferred_snapshot_per_hour() {
+    // Each command loads the entity, and they take two and a half hours.
+    let config = DurableConfig::default().event_retention(1_000 * MINUTE);
+    let written = written_per_event(config, 2_500, 3 * MINUTE);
+    assert!(written < 6 * 200, "{written} bytes for an event of 200");
+}
+
+#[test]
+#[cfg_attr(not(feature = "long"), ignore = "long")]
 fn deferred_snapshot_delays_a_retention_by_at_most_an_hour() {
     testkit::run(1, async |system| {
         let (lists, _store) =
