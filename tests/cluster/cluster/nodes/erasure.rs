@@ -258,7 +258,10 @@ async fn is_overdue(sim: &SimulatedCluster<Customers>, node: usize) -> bool {
 /// Lets a purge that is due pass its grace period.
 async fn await_purge(sim: &SimulatedCluster<Customers>) {
     sleep(MINUTE).await;
-    sim.fast_forward(15 * MINUTE).await;
+
+    // A skip causes an election. If the period ended with it, the purge's next write could fail,
+    // and it would begin again.
+    sim.fast_forward(10 * MINUTE).await;
     sleep(MINUTE).await;
 }
 
