@@ -106,7 +106,7 @@ impl Subscription {
         ctx.cancel_timer("bill");
     }
 
-    /// Forgets the customer. A charge that has started still runs, and its outcome is logged.
+    /// Forgets the customer. A charge that has started still runs, and its outcome is parked.
     #[message]
     fn erase(&self, ctx: &mut EntityContext<Self>) {
         ctx.delete();

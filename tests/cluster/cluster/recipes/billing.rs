@@ -9,6 +9,7 @@ use std::time::Duration;
 use greenroom::durable::StepError;
 use greenroom::prelude::*;
 use greenroom::testkit::{ExternalService, ServiceError, SimulatedCluster, Simulation};
+use greenroom::unstable::cluster::ClusterExt;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use subscription::{Invoice, Subscription, SubscriptionCalls as _};
@@ -82,6 +83,22 @@ async fn bill_under_faults(sim: &Sim, first_tick: Instant) {
     sim.inject_random_faults(10 * SECOND).await;
 }
 
+/// Acts as the operator, who discards the outcome of a charge that has outlived its customer.
+async fn discard_parked_outcomes(sim: &Sim) -> ! {
+    loop {
+        sleep(SECOND).await;
+        let Ok(runtime) = sim.cluster(0).await.entity_runtime().await else {
+            continue;
+        };
+
+        // After an error, the next round tries again.
+        for outcome in runtime.parked(10).await.unwrap_or_default() {
+            assert_eq!(outcome.to, format!("subscriptions/{ERASED}"));
+            drop(runtime.discard_parked(&outcome.id).await);
+        }
+    }
+}
+
 /// Runs the later rounds of the invoices whose charges were refused.
 async fn finish_rounds(sim: &Sim) {
     for _ in 0..2 {
@@ -152,6 +169,11 @@ fn billing_charges_each_invoice_once_under_random_faults() {
                 .await;
         };
         tokio::join!(biased; bill_under_faults(sim, first_tick), deploy, erase);
+        tokio::select! {
+            biased;
+            () = sim.settle() => {}
+            never = discard_parked_outcomes(sim) => never,
+        }
         finish_rounds(sim).await;
         check(sim, &provider, 1).await;
 
