@@ -11,7 +11,7 @@ const INSTALL_CRASH: &str = "
     CREATE SEQUENCE statements; CREATE TABLE crash AS SELECT 0 AS crash_at;
     CREATE FUNCTION count_statement() RETURNS void LANGUAGE sql AS $$
         SELECT pg_terminate_backend(pg_backend_pid()) FROM public.crash
-        WHERE CASE WHEN current_setting('application_name') = 'greenroom export or import'
+        WHERE CASE WHEN current_setting('application_name') = 'greenroom command'
             THEN nextval('public.statements') = crash_at END
     $$;
     CREATE FUNCTION on_rows() RETURNS trigger LANGUAGE plpgsql
