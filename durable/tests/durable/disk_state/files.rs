@@ -137,12 +137,26 @@ async fn latest_snapshot(path: &Path) -> Option<PathBuf> {
     snapshots.find(|snapshot| snapshot.to_string_lossy().contains(&prefix))
 }
 
+/// A log that is not running has no current state, so its backup needs the files of its snapshot.
+async fn back_up_stopped_log(path: &Path) -> Vec<u8> {
+    let system = System::new("ann");
+    let journals = JournalStore::open(&system, "journals", open(path).await).await;
+    let journals = journals.expect("the journals open");
+
+    let mut copy = Vec::new();
+    let backed_up = backup::write(&journals, &mut copy).await;
+    assert!(backed_up.expect("it is readable").current_logs.is_empty());
+
+    system.shutdown().await.expect("the system stops");
+    copy
+}
+
 #[tokio::test]
 #[cfg_attr(not(feature = "long"), ignore = "long")]
 async fn state_is_linked_at_a_restart_and_reaches_followers_and_backups() {
     let parent = tempfile::tempdir().unwrap();
     let network = MemoryNetwork::default();
-    let [first, second, restored] = ["ann", "bea", "new"].map(|name| parent.path().join(name));
+    let [first, second] = ["ann", "bea"].map(|name| parent.path().join(name));
     let ann = Replica::start(&network, "ann", &first).await.unwrap();
     ann.write(1..=115).await;
 
@@ -171,6 +185,8 @@ async fn state_is_linked_at_a_restart_and_reaches_followers_and_backups() {
         }
     }
 
+    let copy_at_rest = back_up_stopped_log(&first).await;
+
     backup::force_new_cluster(1, &mut open(&first).await).unwrap();
     dump_journal(&mut open(&first).await, "events", |_| ()).unwrap();
     let ann = Replica::alone(&first).await.unwrap();
@@ -185,14 +201,17 @@ async fn state_is_linked_at_a_restart_and_reaches_followers_and_backups() {
     assert!(linked > 2 * TABLE_SIZE, "{linked} bytes are linked");
     assert_eq!(ann.count().await.unwrap(), 151);
 
-    let restore = Restore::new(1, "ann".parse().unwrap());
-    restore.run(&copy[..], &mut open(&restored).await).unwrap();
-    dump_journal(&mut open(&restored).await, "events", |_| ()).unwrap();
+    for (name, copy, least_count) in [("running", copy, 115), ("stopped", copy_at_rest, 151)] {
+        let restored = parent.path().join(name);
+        let restore = Restore::new(1, "ann".parse().unwrap());
+        restore.run(&copy[..], &mut open(&restored).await).unwrap();
+        dump_journal(&mut open(&restored).await, "events", |_| ()).unwrap();
 
-    let ann = Replica::alone(&restored).await.unwrap();
-    assert!(ann.count().await.unwrap() >= 115);
+        let ann = Replica::alone(&restored).await.unwrap();
+        assert!(ann.count().await.unwrap() >= least_count, "{name}");
 
-    wait_until_linked(&ann, &restored).await;
+        wait_until_linked(&ann, &restored).await;
+    }
 }
 
 #[tokio::test]
