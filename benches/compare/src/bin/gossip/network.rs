@@ -75,6 +75,9 @@ pub struct Belief {
     pub has_new_metadata: bool,
 }
 
+/// The events of each instant, with the node that each is for.
+type EventQueue<P> = BTreeMap<Millis, Vec<(usize, Event<P>)>>;
+
 pub struct Network<N: Node> {
     pub condition: Condition,
     pub is_partitioned: bool,
@@ -85,8 +88,7 @@ pub struct Network<N: Node> {
     /// `None` before a node's start and after its crash.
     nodes: Vec<Option<N>>,
     next_ticks: Vec<Option<Millis>>,
-    /// The events of each instant, with the node that each is for.
-    queue: BTreeMap<Millis, Vec<(usize, Event<N::Packet>)>>,
+    queue: EventQueue<N::Packet>,
     /// By observer, then by subject.
     beliefs: Vec<Vec<Belief>>,
 }

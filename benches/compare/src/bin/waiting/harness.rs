@@ -131,7 +131,9 @@ where
     }
 
     // A tokio timer would be the earliest one, and so spare the timeouts from waking the driver.
-    tokio::task::spawn_blocking(move || std::thread::sleep(load.duration)).await?;
+    #[expect(clippy::disallowed_methods, reason = "this blocks a thread of its own")]
+    let wait = move || std::thread::sleep(load.duration);
+    tokio::task::spawn_blocking(wait).await?;
     is_over.store(true, Ordering::Relaxed);
 
     let calls: u64 = tasks.join_all().await.into_iter().sum::<Result<_, _>>()?;
