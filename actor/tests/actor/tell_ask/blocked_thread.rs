@@ -119,7 +119,7 @@ fn explicit_timeout_holds_although_the_ask_is_not_polled_meanwhile() {
     let timeout = Duration::from_secs(1);
     let result = runtime.block_on(async {
         let mut ask = blocker.ask(Block).timeout(timeout);
-        assert!(futures::poll!(&mut ask).is_pending());
+        assert!(futures::future::poll_immediate(&mut ask).await.is_none());
 
         // This ask times out later than the first.
         assert!(blocker.ask(Block).timeout(2 * timeout).await.is_err());
